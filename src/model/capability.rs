@@ -2,34 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use crate::{ClusterVersion, Feature, NodeFacts};
+use crate::{ClusterVersion, JobSpec, NodeFacts};
+
+/// What every agent can do. Managers of 0.5.0 look for each of these during a rolling upgrade, and so does the state
+/// machine, which must apply entries as they do.
+const BASELINE: [&str; 10] = [
+    "spec/2",
+    "spec/3",
+    "spec/4",
+    "preparation",
+    "control",
+    "engine-outage",
+    "compact-mirror",
+    "returns",
+    "sources",
+    "source-inputs",
+];
 
 /// The agent can deliver project files into the engine's volumes.
 pub const VOLUME_FILES: &str = "volume-files";
 
-/// The agent prepares for tasks, keeps spare images and copies them to other nodes.
-pub const PREPARATION: &str = "preparation";
-
-/// The agent carries out a task's [`crate::control::Control`].
-pub const CONTROL: &str = "control";
-
-/// The agent stops containers and copies volumes while its engine is down.
-pub const ENGINE_OUTAGE: &str = "engine-outage";
-
-/// The agent's mirrors can send single pages and renames.
-pub const COMPACT_MIRROR: &str = "compact-mirror";
-
-/// The agent turns data that a copy has replaced into a standby copy, and deletes such data at its location.
-pub const RETURNS: &str = "returns";
-
-/// The agent reads the Git repositories of sources, and deploys their commits.
-pub const SOURCES: &str = "sources";
-
-/// The agent's runs know a source's variables, keys and fingerprints. A cluster has it if its version can store those.
-pub const SOURCE_INPUTS: &str = "source-inputs";
-
-/// The node's engine discards memory limits, because the kernel has no memory controller. It is stated in this sense because
-/// older agents say nothing.
+/// The node's engine discards memory limits, because the kernel has no memory controller.
 pub const NO_MEMORY_LIMITS: &str = "no-memory-limits";
 /// What to do about [`NO_MEMORY_LIMITS`].
 pub const MEMORY_LIMITS_REMEDY: &str =
@@ -53,25 +46,39 @@ pub fn spec_capability(version: u32) -> String {
 /// The capabilities of this build's agent.
 #[must_use]
 pub fn supported() -> BTreeSet<String> {
-    (ClusterVersion::V2.0..=quorate_proto::fields::NEWEST_VERSION).map(spec_capability).collect()
+    let specs = (ClusterVersion::FLOOR.0..=quorate_proto::fields::NEWEST_VERSION).map(spec_capability);
+    specs.chain(BASELINE.map(str::to_owned)).collect()
 }
 
 impl NodeFacts {
-    /// See [`PREPARATION`].
+    /// Whether the agent is of [`crate::FLOOR_RELEASE`] or later. Managers refuse an older one, but its facts stay
+    /// stored until it is upgraded.
     #[must_use]
-    pub fn prepares(&self) -> bool {
-        self.capabilities.contains(PREPARATION)
+    pub fn meets_floor(&self) -> bool {
+        self.supports(ClusterVersion::FLOOR)
     }
 
-    /// Whether the agent does its part of a feature.
+    /// Whether the agent may get new tasks of `spec`.
     #[must_use]
-    pub fn has(&self, feature: Feature) -> bool {
-        self.supports(feature.since())
+    pub fn can_run(&self, spec: &JobSpec) -> bool {
+        self.supports(spec.agent_version().max(ClusterVersion::FLOOR))
     }
 
     /// Whether the agent supports the spec fields of `version`. One that does not would silently ignore them.
     #[must_use]
     pub fn supports(&self, version: ClusterVersion) -> bool {
         version <= ClusterVersion::V1 || self.capabilities.contains(&spec_capability(version.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_floor_divides_agents_of_0_4_0_from_this_one() {
+        let facts = |capabilities| NodeFacts { capabilities, ..NodeFacts::default() };
+        assert!(facts(supported()).meets_floor());
+        assert!(!facts((2..=4).map(spec_capability).collect()).meets_floor());
     }
 }

@@ -15,7 +15,7 @@ pub use attribute::Attribute;
 pub use pattern::Pattern;
 pub use version::VersionRange;
 
-use crate::{ClusterVersion, Invalid, Node};
+use crate::{Invalid, Node};
 
 /// How a constraint tests its attribute.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,8 +70,8 @@ impl Constraint {
     /// [`Invalid`] at `path`, with the column inside the text.
     pub fn parse(path: &str, text: &str) -> Result<Self, Invalid> {
         let constraint = parse::constraint(text).map_err(|why| Invalid::new(path, why))?;
-        // Newer forms are stored as their canonical string, which may be longer than the input.
-        if constraint.since() > ClusterVersion::V1 {
+        // The other forms are stored as their canonical string, which may be longer than the input.
+        if !constraint.is_stored_as_fields() {
             let canonical = constraint.to_string();
             if canonical != text {
                 return parse::constraint(&canonical).map_err(|why| Invalid::new(path, why));
@@ -80,16 +80,11 @@ impl Constraint {
         Ok(constraint)
     }
 
-    /// The cluster version needed to store it.
+    /// Whether its attribute, operator and value are stored separately, instead of its canonical string.
     #[must_use]
-    pub fn since(&self) -> ClusterVersion {
-        match (&self.attribute, &self.operator) {
-            (
-                Attribute::Name | Attribute::Os | Attribute::Arch | Attribute::Label(_),
-                Operator::Equal | Operator::NotEqual,
-            ) => ClusterVersion::V1,
-            _ => ClusterVersion::V2,
-        }
+    pub fn is_stored_as_fields(&self) -> bool {
+        matches!(self.attribute, Attribute::Name | Attribute::Os | Attribute::Arch | Attribute::Label(_))
+            && matches!(self.operator, Operator::Equal | Operator::NotEqual)
     }
 
     /// Whether `node` meets the condition.

@@ -3,9 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 pub use crate::port::Port;
-use crate::{
-    ClusterVersion, ContainerOptions, InvalidList, JobSpec, Limits, Name, Resources, VolumeOptions, quantity,
-};
+use crate::{ContainerOptions, InvalidList, JobSpec, Limits, Name, Resources, VolumeOptions, quantity};
 
 /// The runtime that executes a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -76,9 +74,9 @@ impl StopPolicy {
 }
 
 impl JobSpec {
-    /// Replaces unset stop signals with SIGTERM if the cluster cannot store an unset one, or if that keeps the tasks of
-    /// the `stored` spec. Version 1 stored SIGTERM for an unset signal, and an unchanged job must restart nothing.
-    pub fn settle_stop_signals(&mut self, stored: Option<&Self>, version: ClusterVersion) {
+    /// Replaces unset stop signals with SIGTERM if that keeps the tasks of the `stored` spec. Release 0.1.0 stored
+    /// SIGTERM for an unset signal, and an unchanged job must restart nothing.
+    pub fn settle_stop_signals(&mut self, stored: Option<&Self>) {
         if self.containers.values().all(|container| !container.stop.signal.is_empty()) {
             return;
         }
@@ -86,9 +84,7 @@ impl JobSpec {
         for container in filled.containers.values_mut().filter(|container| container.stop.signal.is_empty()) {
             container.stop.signal = StopPolicy::default().signal;
         }
-        if version < ClusterVersion::V2
-            || stored.is_some_and(|stored| filled.runs_like(stored) || filled.written_like(stored))
-        {
+        if stored.is_some_and(|stored| filled.runs_like(stored) || filled.written_like(stored)) {
             *self = filled;
         }
     }
@@ -313,21 +309,20 @@ mod tests {
     use crate::job::tests::service;
 
     #[test]
-    fn an_unset_signal_stays_unset_unless_that_would_replace_tasks_or_need_a_newer_cluster() {
-        let signal = |replicas, image: &str, stored: Option<&JobSpec>, version| {
+    fn an_unset_signal_stays_unset_unless_that_would_replace_tasks() {
+        let signal = |replicas, image: &str, stored: Option<&JobSpec>| {
             let mut spec = service(replicas);
             let app = spec.containers.values_mut().next().unwrap();
             app.stop.signal = String::new();
             app.image = Some(image.to_owned());
-            spec.settle_stop_signals(stored, version);
+            spec.settle_stop_signals(stored);
             assert_eq!(spec.validate(), Ok(()));
             spec.containers.pop_first().unwrap().1.stop.signal
         };
         let stored = service(1);
-        assert_eq!(signal(1, "web:1", None, ClusterVersion::V1), "SIGTERM");
-        assert_eq!(signal(1, "web:1", None, ClusterVersion::V2), "");
-        assert_eq!(signal(1, "web:1", Some(&stored), ClusterVersion::V2), "SIGTERM");
-        assert_eq!(signal(5, "web:1", Some(&stored), ClusterVersion::V2), "SIGTERM");
-        assert_eq!(signal(1, "web:2", Some(&stored), ClusterVersion::V2), "");
+        assert_eq!(signal(1, "web:1", None), "");
+        assert_eq!(signal(1, "web:1", Some(&stored)), "SIGTERM");
+        assert_eq!(signal(5, "web:1", Some(&stored)), "SIGTERM");
+        assert_eq!(signal(1, "web:2", Some(&stored)), "");
     }
 }

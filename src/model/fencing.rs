@@ -10,9 +10,9 @@ use std::{
 
 /// Covers clock drift and the time that a stop takes to be enforced.
 const MARGIN: Duration = Duration::from_secs(5);
-/// The longest grace period after a lapse under `survive`, for an agent of any release.
+/// The longest grace period after a lapse under `survive`, by which the state machine waits for an agent before 0.5.0.
 const SURVIVAL_GRACE: Duration = Duration::from_secs(5);
-/// The same with [`crate::Feature::PromptFences`]. It ends early enough for the margin to cover it and its enforcement.
+/// The one that agents give. It ends early enough for the margin to cover it and its enforcement.
 const PROMPT_GRACE: Duration = Duration::from_secs(2);
 /// By how much packets reach a briefly fenced task for longer than its node can be silent without being marked down.
 const BRIEF_EXCESS: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ pub fn lapse_grace(periods: impl Iterator<Item = Duration>, is_for_survival: boo
     if is_for_survival { longest.min(SURVIVAL_GRACE) } else { longest }
 }
 
-/// The [`lapse_grace`] that an agent with [`crate::Feature::PromptFences`] gives.
+/// The part of the [`lapse_grace`] that agents give.
 #[must_use]
 pub fn prompt_grace(periods: impl Iterator<Item = Duration>, is_for_survival: bool) -> Duration {
     let grace = lapse_grace(periods, is_for_survival);

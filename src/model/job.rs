@@ -46,15 +46,6 @@ impl JobKind {
     /// A job of up to this many replicas has a task for each, whether or not it fits.
     pub const MAX_EAGER_REPLICAS: u32 = 1_000;
 
-    /// The cluster version that introduced it.
-    #[must_use]
-    pub fn since(self) -> crate::ClusterVersion {
-        match self {
-            Self::Service { .. } | Self::Batch { .. } => crate::ClusterVersion::V1,
-            Self::Global | Self::GlobalBatch => crate::ClusterVersion::V2,
-        }
-    }
-
     /// Whether its tasks run to completion.
     #[must_use]
     pub fn is_batch(self) -> bool {
@@ -113,17 +104,6 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// The cluster version needed to store it.
-    #[must_use]
-    pub fn since(&self) -> crate::ClusterVersion {
-        if self.newest_constraint().is_some() { crate::ClusterVersion::V2 } else { crate::ClusterVersion::V1 }
-    }
-
-    /// A constraint that cluster version 1 does not have.
-    pub(crate) fn newest_constraint(&self) -> Option<&Constraint> {
-        self.constraints.iter().find(|constraint| constraint.since() > crate::ClusterVersion::V1)
-    }
-
     /// The first constraint that `node` does not satisfy, including the one that keeps jobs out of pools.
     #[must_use]
     pub fn violated_by(&self, node: &crate::Node) -> Option<&Constraint> {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use quorate_proto::common::{BackendTls, Format, HttpRoute, NetworkReference, Route, RouteRule};
 pub use quorate_proto::{
     htpasswd,
-    route::{AuthTarget, gateway_version, is_reserved_header},
+    route::{AuthTarget, is_reserved_header},
 };
 
 pub use self::route::route_problem;
@@ -63,13 +63,6 @@ impl JobSpec {
         ingress.or_else(|| (!self.job_options.routes.is_empty()).then(|| "routes".to_owned()))
     }
 
-    /// The path of the first wildcard host with ACME, which needs cluster version 4.
-    pub(crate) fn acme_wildcard_host(&self) -> Option<String> {
-        let is_match =
-            |route: &Route| route.host.starts_with('*') && route.tls.as_ref().is_some_and(|tls| tls.acme);
-        self.job_options.routes.iter().position(is_match).map(|i| format!("routes[{i}].host"))
-    }
-
     /// Each secret with users that a route names, after the path of its field.
     pub fn user_secrets(&self) -> impl Iterator<Item = (String, &str)> {
         self.job_options.routes.iter().enumerate().flat_map(|(i, route)| {
@@ -119,12 +112,6 @@ impl JobSpec {
             tls.server_name = if is_single_host { route.host.clone() } else { self.name.to_string() };
         }
         tls
-    }
-
-    /// The version that the routes' protocols need. Their field is older than its choices with TLS.
-    pub(crate) fn route_protocols_since(&self) -> crate::ClusterVersion {
-        let has_tls_backend = self.job_options.routes.iter().any(Route::has_tls_backend);
-        if has_tls_backend { crate::ClusterVersion::V4 } else { crate::ClusterVersion::V1 }
     }
 
     /// `None` if the route forwards no request and names no port.

@@ -7,7 +7,7 @@ use std::{
 
 use quorate_base::time::Timestamp;
 
-use crate::{ClusterVersion, Invalid, InvalidList, Name, NodeId, Resources, Revision, RuntimeKind};
+use crate::{Invalid, InvalidList, Name, NodeId, Resources, Revision, RuntimeKind};
 
 /// A node's liveness, as determined by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -58,8 +58,6 @@ impl NodeCondition {
         Self::ShuttingDown,
         Self::DiskFull,
     ];
-    /// Those that need cluster version 3.
-    const SINCE_V3: [Self; 2] = [Self::Stalled, Self::ShuttingDown];
 
     /// Whether it prevents all placement on the node.
     #[must_use]
@@ -133,47 +131,6 @@ pub struct NodeFacts {
 }
 
 impl NodeFacts {
-    /// The cluster version needed to store these facts.
-    #[must_use]
-    pub fn required_version(&self) -> ClusterVersion {
-        if self.conditions.contains_key(&NodeCondition::DiskFull) {
-            ClusterVersion::V5
-        } else if self.task_memory_limit > 0 {
-            ClusterVersion::V4
-        } else if NodeCondition::SINCE_V3.iter().any(|condition| self.conditions.contains_key(condition)) {
-            ClusterVersion::V3
-        } else if self.kernel.is_empty()
-            && self.capabilities.is_empty()
-            && self.devices.is_empty()
-            && !self.conditions.contains_key(&NodeCondition::RuntimeUnavailable)
-        {
-            ClusterVersion::V1
-        } else {
-            ClusterVersion::V2
-        }
-    }
-
-    /// These facts without what a cluster of `version` cannot store.
-    #[must_use]
-    pub fn limited_to(mut self, version: ClusterVersion) -> Self {
-        if version < ClusterVersion::V5 {
-            self.conditions.remove(&NodeCondition::DiskFull);
-        }
-        if version < ClusterVersion::V4 {
-            self.task_memory_limit = 0;
-        }
-        if version < ClusterVersion::V3 {
-            self.conditions.retain(|condition, _| !NodeCondition::SINCE_V3.contains(condition));
-        }
-        if version < ClusterVersion::V2 {
-            self.capabilities.clear();
-            self.devices.clear();
-            self.kernel.clear();
-            self.conditions.remove(&NodeCondition::RuntimeUnavailable);
-        }
-        self
-    }
-
     /// The capacity minus the system reservation.
     #[must_use]
     pub fn unreserved(&self) -> Resources {
@@ -419,13 +376,5 @@ mod tests {
             assert_eq!(facts.allocatable(), Resources { cpu_millis: 2_000, memory_bytes });
             assert_eq!(facts.unreserved().memory_bytes, 1_000 - reserved);
         }
-    }
-
-    #[test]
-    fn the_memory_limit_is_stored_from_version_4() {
-        let facts = with_memory(0, 600);
-        assert_eq!(facts.required_version(), ClusterVersion::V4);
-        assert_eq!(facts.clone().limited_to(ClusterVersion::V4), facts);
-        assert_eq!(facts.limited_to(ClusterVersion::V3), with_memory(0, 0));
     }
 }

@@ -22,9 +22,7 @@ pub use quorate_proto::{
 };
 use serde_json::Value;
 
-use crate::{ClusterVersion, JobSpec, Limits, RuntimeKind, Volume, explain::abbreviate};
-
-const PROCESS_LIMITS: &str = "resources.limit with the process runtime";
+use crate::{ClusterVersion, Constraint, JobSpec, Limits, RuntimeKind, Volume, explain::abbreviate};
 
 /// A field that a spec sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -158,16 +156,20 @@ impl JobSpec {
         out
     }
 
-    /// The version that the cluster must have to store the spec. Does not allocate.
+    /// The version that the cluster must have to store the spec, which is at least the floor. Does not allocate.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
         self.agent_version()
             .max(ClusterVersion(self.job_options.required_version()))
-            .max(self.kind.since())
-            .max(self.acme_wildcard_host().map_or(ClusterVersion::V1, |_| ClusterVersion::V4))
-            .max(self.placement.since())
-            .max(self.route_protocols_since())
-            .max(self.member_volumes().next().map_or(ClusterVersion::V1, |_| ClusterVersion::V5))
+            .max(ClusterVersion::FLOOR)
+    }
+
+    /// Whether it uses only what release 0.1.0 had.
+    fn is_basic(&self) -> bool {
+        self.agent_version() == ClusterVersion::V1
+            && self.job_options.required_version() == ClusterVersion::V1.0
+            && !self.kind.is_global()
+            && self.placement.constraints.iter().all(Constraint::is_stored_as_fields)
     }
 
     /// Whether a task must stop when its agent loses its lease. Agents need no other job option.
@@ -183,22 +185,18 @@ impl JobSpec {
             .any(|one| one.runtime == RuntimeKind::Process && one.limit != Limits::default())
     }
 
-    /// What needs an agent of version 2, apart from the task's options.
-    fn other_agent_feature(&self) -> Option<&'static str> {
-        let single = self.single_instance().then_some("onNodeLoss.singleInstance");
-        single.or_else(|| self.limits_a_process().then_some(PROCESS_LIMITS))
-    }
-
-    /// The version that a task's agent must support. Does not allocate.
+    /// The version that a task's agent must support. The state machine assigns tasks by it, also when it replays old
+    /// entries, so it can be below the floor. Does not allocate.
     #[must_use]
     pub fn agent_version(&self) -> ClusterVersion {
-        let task = self.task_options.required_version().max(if self.other_agent_feature().is_some() {
-            2
+        let implied = if self.survives_node_loss() {
+            ClusterVersion::V4
+        } else if self.single_instance() || self.limits_a_process() {
+            ClusterVersion::V2
         } else {
-            1
-        });
-        // An older agent would ignore a fence, and keeps no images.
-        let task = if self.survives_node_loss() { task.max(ClusterVersion::V4.0) } else { task };
+            ClusterVersion::V1
+        };
+        let task = self.task_options.required_version().max(implied.0);
         let containers = self.containers.values().map(|container| container.options.required_version());
         let ports = self.ports.values().map(|port| port.options.required_version());
         let volumes = self.volumes.values().filter_map(|volume| match volume {
@@ -208,37 +206,16 @@ impl JobSpec {
         ClusterVersion(containers.chain(ports).chain(volumes).fold(task, u32::max))
     }
 
-    /// The fields that determine [`Self::required_version`], as a short list for messages.
+    /// The fields that raise [`Self::required_version`] above the floor, as a short list for messages.
     #[must_use]
     pub fn newest_fields(&self) -> String {
-        let kind = (self.kind.since() > ClusterVersion::V1).then(|| format!("type {}", self.kind.as_str()));
-        let constraint = self.placement.newest_constraint().map(ToString::to_string);
-        let secure_route = self.job_options.routes.iter().position(Route::has_tls_backend);
-        let protocol = secure_route.map(|index| format!("routes[{index}].protocol"));
-        let member = self.member_volumes().next();
-        let member = member.map(|request| format!("volumes.{}.replication without perSlot", request.key));
-        introduced_in(
-            self.required_version(),
-            self.set_fields(),
-            member
-                .or(protocol)
-                .or(self.acme_wildcard_host())
-                .or(kind)
-                .or(constraint)
-                .or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),
-        )
+        introduced_in(self.required_version(), || self.set_fields())
     }
 
-    /// The fields that determine [`Self::agent_version`], as a short list for messages.
+    /// The fields that raise [`Self::agent_version`] above the floor, as a short list for messages.
     #[must_use]
     pub fn newest_agent_fields(&self) -> String {
-        match self.agent_version() {
-            ClusterVersion::V1 => String::new(),
-            ClusterVersion::V4 if self.survives_node_loss() => "survive".to_owned(),
-            version => {
-                introduced_in(version, self.task_fields(), self.other_agent_feature().map(str::to_owned))
-            }
-        }
+        introduced_in(self.agent_version(), || self.task_fields())
     }
 
     /// `host`, `none`, or empty for the default.
@@ -247,7 +224,10 @@ impl JobSpec {
     }
 }
 
-fn introduced_in(version: ClusterVersion, fields: Vec<SetField>, other: Option<String>) -> String {
-    let newest = fields.into_iter().filter(|set| set.field.since == version.0).map(|set| set.path);
-    abbreviate(&other.into_iter().chain(newest).collect::<Vec<_>>())
+fn introduced_in(version: ClusterVersion, fields: impl FnOnce() -> Vec<SetField>) -> String {
+    if version <= ClusterVersion::FLOOR {
+        return String::new();
+    }
+    let newest = fields().into_iter().filter(|set| set.field.since == version.0).map(|set| set.path);
+    abbreviate(&newest.collect::<Vec<_>>())
 }

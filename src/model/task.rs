@@ -7,7 +7,7 @@ use quorate_base::time::Timestamp;
 use crate::control::Suspension;
 use crate::group::ContainerStatuses;
 use crate::port::OpenPorts;
-use crate::{ClusterVersion, Explanation, JobId, JobVersion, NodeId, Revision, Slot, TaskId, Tracking};
+use crate::{Explanation, JobId, JobVersion, NodeId, Revision, Slot, TaskId, Tracking};
 
 /// State of a task, as desired by the leader or as observed.
 ///
@@ -350,38 +350,6 @@ impl TaskStatus {
             control_done: 0,
             open_ports: OpenPorts::default(),
             is_closing: false,
-        }
-    }
-
-    /// The cluster version needed to store this status.
-    #[must_use]
-    pub fn required_version(&self) -> ClusterVersion {
-        if self.open_ports != OpenPorts::default() || self.is_closing {
-            ClusterVersion::V5
-        } else if self.suspension != Suspension::Unspecified || self.control_done > 0 {
-            ClusterVersion::V4
-        } else if self.health.is_some() || self.unknown || !self.containers.is_empty() {
-            ClusterVersion::V2
-        } else {
-            ClusterVersion::V1
-        }
-    }
-
-    /// This status without what a cluster of `version` cannot store.
-    #[must_use]
-    pub fn limited_to(mut self, version: ClusterVersion) -> Self {
-        if version < ClusterVersion::V5 {
-            self.open_ports = OpenPorts::default();
-            self.is_closing = false;
-        }
-        if version < ClusterVersion::V4 {
-            self.suspension = Suspension::Unspecified;
-            self.control_done = 0;
-        }
-        if version < ClusterVersion::V2 {
-            Self { health: None, unknown: false, containers: ContainerStatuses::default(), ..self }
-        } else {
-            self
         }
     }
 

@@ -7,7 +7,8 @@ use std::{
 
 use quorate_model::recorded::placement as recorded;
 use quorate_model::{
-    Attribute, Explanation, Filter, Node, NodeCondition, NodeStatus, Reason, explain::abbreviate, quantity,
+    Attribute, BelowFloor, Explanation, Filter, Node, NodeCondition, NodeStatus, Reason, explain::abbreviate,
+    quantity,
 };
 
 use crate::{
@@ -171,15 +172,7 @@ impl Tally {
             (Filter::Constraint, self.constraint, self.constraints(need)),
             (Filter::Constraint, self.platform, Vec::from_iter(self.platforms.iter().cloned()).join(", or ")),
             (Filter::Constraint, self.rules.values().sum(), self.rules(need)),
-            (
-                Filter::Capability,
-                u32::try_from(self.outdated.len()).unwrap_or(u32::MAX),
-                format!(
-                    "the agent does not support {}: upgrade {}",
-                    need.newest_fields,
-                    abbreviate(&self.outdated)
-                ),
-            ),
+            (Filter::Capability, u32::try_from(self.outdated.len()).unwrap_or(u32::MAX), self.outdated(need)),
             (Filter::Device, self.devices.nodes, self.devices.describe(&need.devices)),
             (
                 Filter::Cpu,
@@ -238,6 +231,18 @@ impl Tally {
         let hint =
             if broken().any(|one| one.attribute == Attribute::Pool) { " (see placement.pool)" } else { "" };
         format!("{} is not satisfied{hint}", texts.join(" or "))
+    }
+
+    fn outdated(&self, need: &Need) -> String {
+        if need.newest_fields.is_empty() {
+            BelowFloor::Agents(self.outdated.clone()).to_string()
+        } else {
+            format!(
+                "the agent does not support {}: upgrade {}",
+                need.newest_fields,
+                abbreviate(&self.outdated)
+            )
+        }
     }
 
     fn rules(&self, need: &Need) -> String {

@@ -182,7 +182,7 @@ pub(crate) struct Class {
     pub(crate) runtimes: BTreeSet<RuntimeKind>,
     pub(crate) constraints: Vec<Constraint>,
     pub(crate) platforms: BTreeSet<PlatformNeed>,
-    /// The spec version that the agent must support.
+    /// The spec version that the agent must support. It is at least the floor, since managers refuse older agents.
     pub(crate) version: ClusterVersion,
     pub(crate) network: quorate_state::network::NetworkNeed,
     /// Whether the nodes of [`Ledger::cut_off`] are ruled out, and not only ranked last.
@@ -200,7 +200,7 @@ pub(crate) struct PerNodeLimit {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Need {
     pub(crate) class: Class,
-    /// The fields that require `class.version`, for the explanation.
+    /// The fields that raise `class.version` above the floor, for the explanation.
     pub(crate) newest_fields: String,
     cpu_millis: u64,
     memory_bytes: u64,
@@ -227,7 +227,7 @@ impl Need {
                 runtimes: spec.containers.values().map(|c| c.runtime).collect(),
                 constraints: spec.placement.effective_constraints().cloned().collect(),
                 platforms: view.platform_needs(spec, matches!(group.affinity.scope, Scope::Only { .. })),
-                version: spec.agent_version(),
+                version: spec.agent_version().max(ClusterVersion::FLOOR),
                 network,
                 avoids_cut_off: network.address && group.could_leave_reachable_node(view, &ledger.cut_off),
             },

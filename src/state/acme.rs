@@ -4,8 +4,6 @@ mod names;
 #[cfg(test)]
 mod tests;
 
-use quorate_model::ClusterVersion;
-
 pub(crate) use self::names::keep_wildcards;
 use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
@@ -54,14 +52,6 @@ impl Resource for AcmeCertificate {
 impl From<Action> for Command {
     fn from(action: Action) -> Self {
         AcmeOperation { action: Some(action) }.into()
-    }
-}
-
-pub(crate) fn since(operation: &AcmeOperation) -> ClusterVersion {
-    match &operation.action {
-        Some(Action::Reschedule(_)) => ClusterVersion::V3,
-        Some(Action::Progress(progress)) if progress.retry_after_ms > 0 => ClusterVersion::V3,
-        _ => ClusterVersion::V2,
     }
 }
 

@@ -6,12 +6,9 @@ mod tests;
 
 use std::sync::Arc;
 
-use quorate_model::{
-    Feature,
-    caps::{Cap, Usage},
-};
+use quorate_model::caps::{Cap, Usage};
 
-use crate::{ErrorKind, Rejection, State, apply::Transaction};
+use crate::{ErrorKind, Rejection, State, apply::Transaction, feature::Feature};
 
 /// Whose write it is, which decides whether all default caps apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +41,7 @@ impl State {
     /// The cap that a write of `author` must respect, if any.
     #[must_use]
     pub fn cap_for(&self, namespace: &str, cap: Cap, author: Author) -> Option<u64> {
-        // Older managers would accept what this one refuses, and could not store a raised cap.
+        // Entries of earlier versions were applied without caps.
         if !self.has(Feature::Caps) {
             return None;
         }

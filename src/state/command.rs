@@ -327,12 +327,6 @@ impl CommandKind {
     pub fn from_number(number: u16) -> Option<Self> {
         Self::ALL.into_iter().find(|k| k.number() == number)
     }
-
-    /// The cluster version that introduced it.
-    #[must_use]
-    pub fn since(self) -> ClusterVersion {
-        if self == Self::Operation { ClusterVersion::V2 } else { ClusterVersion::V1 }
-    }
 }
 
 impl Command {
@@ -366,26 +360,18 @@ impl Command {
         }
     }
 
-    /// The cluster version from which it may be proposed, given its kind and the fields that it sets.
-    #[must_use]
-    pub fn since(&self) -> ClusterVersion {
-        self.kind().since().max(match self {
-            Self::ApplyJob { spec, .. } => spec.required_version(),
-            Self::RegisterNode { facts, .. } => facts.required_version(),
-            Self::ReportStatuses { reports, .. } => {
-                reports.iter().map(|report| report.status.required_version()).max().unwrap_or_default()
-            }
-            Self::Operation(operation) => operation.since(),
-            _ => ClusterVersion::V1,
-        })
+    /// The cluster version of its newest field, if that is above the floor. Older entries need no check when they are
+    /// replayed, because every release has checked them before it proposed them.
+    pub(crate) fn fields_version(&self) -> Option<ClusterVersion> {
+        let Self::ApplyJob { spec, .. } = self else { return None };
+        Some(spec.required_version()).filter(|version| *version > ClusterVersion::FLOOR)
     }
 
-    /// The cluster version that a manager must support to apply it. The log entry records it, and an older manager stops
-    /// at that entry.
+    /// The cluster version that a manager must support to apply it, if the log entry has to record one. An older manager
+    /// stops at that entry.
     #[must_use]
-    pub fn needs(&self) -> ClusterVersion {
-        let since = self.since();
-        if let Self::RaiseVersion { version } = self { since.max(*version) } else { since }
+    pub fn needs(&self) -> Option<ClusterVersion> {
+        if let Self::RaiseVersion { version } = self { Some(*version) } else { self.fields_version() }
     }
 }
 

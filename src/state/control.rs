@@ -1,7 +1,7 @@
 //! Records what users ask of a task's containers. The agent carries it out, and reports the generation that it has reached.
 
 use quorate_model::{
-    InvalidList, Task, TaskId, TaskState, Tracking, capability,
+    InvalidList, Task, TaskId, TaskState, Tracking,
     control::{ContainerControl, Control, KILL, Suspension, TaskControl, check_stop},
     group::Role,
 };
@@ -9,6 +9,7 @@ use quorate_model::{
 use crate::{
     Change, Object, Receipt, Rejection, State,
     apply::{Transaction, task::with_desired},
+    feature,
     pb::{ControlAction as Action, ControlOperation},
     resource::Kind,
     tables::event,
@@ -17,12 +18,10 @@ use crate::{
 pub(crate) const KINDS: &[Kind] = &[];
 
 impl State {
-    /// Why the agent of this task would ignore a [`ControlOperation`], if it would.
-    #[must_use]
-    pub fn control_obstacle(&self, task: &Task) -> Option<String> {
-        let node = self.node(task.node.filter(|_| task.holds_resources())?)?;
-        let is_capable = node.facts.capabilities.contains(capability::CONTROL);
-        (!is_capable).then(|| format!("the agent of node {} is too old for this: upgrade it", node.name))
+    /// Whether the agent of this task, by its stored facts, would ignore a [`ControlOperation`].
+    fn ignores_control(&self, task: &Task) -> bool {
+        let node = self.node_of(task).filter(|_| task.holds_resources());
+        node.is_some_and(|node| !node.facts.capabilities.contains(feature::CONTROL))
     }
 
     /// Whether `operation` would change this task, if it named it. A restart always does.
@@ -105,7 +104,7 @@ fn next_control(state: &State, task: &Task, operation: &ControlOperation) -> Opt
         Action::Restart => task.is_live() && task.node.is_some(),
         _ => task.is_live(),
     };
-    if !applies || state.control_obstacle(task).is_some() {
+    if !applies || state.ignores_control(task) {
         return None;
     }
     let mut control = task.control().to_message().unwrap_or_default();

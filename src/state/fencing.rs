@@ -5,10 +5,11 @@ pub mod stranded;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, JobSpec, Node, NodeId, NodeStatus, Task, TaskId};
+use quorate_model::{JobSpec, Node, NodeId, NodeStatus, Task, TaskId};
 
 use crate::{
     State,
+    feature::{AgentFeatures as _, Feature},
     pb::VolumeRecord,
     volume::{self, CopyRole, copies, groups::Group, locations, standby::shutdown},
 };

@@ -6,11 +6,10 @@ pub mod pins;
 pub mod platforms;
 pub mod preparations;
 
-use quorate_model::Feature;
-
 use crate::{
     Receipt, Rejection, Resource as _, State,
     apply::Transaction,
+    feature::Feature,
     pb::{ImageCopy, ImageOperation, ImagePlatforms, Preparation, StackPin},
     resource::Kind,
 };
@@ -24,8 +23,7 @@ pub(crate) const KINDS: &[Kind] = &[
 
 impl State {
     /// Whether the cluster version allows the records of this module.
-    #[must_use]
-    pub fn keeps_images(&self) -> bool {
+    pub(crate) fn keeps_images(&self) -> bool {
         self.has(Feature::KeptImages)
     }
 }

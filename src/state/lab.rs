@@ -6,8 +6,9 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    ContainerSpec, Invalid, Job, JobId, JobKind, JobSpec, Name, NodeFacts, NodeId, Placement,
-    ReschedulePolicy, Resources, RestartPolicy, Revision, RuntimeKind, TaskId, TaskState, TaskStatus, Term,
+    ClusterVersion, ContainerSpec, Invalid, Job, JobId, JobKind, JobSpec, Name, NodeFacts, NodeId, Placement,
+    ReschedulePolicy, Resources, RestartPolicy, Revision, RuntimeKind, Settings, TaskId, TaskState,
+    TaskStatus, Term, capability,
 };
 
 pub use self::source::shop_service;
@@ -45,19 +46,19 @@ pub enum LabError {
 }
 
 impl Lab {
-    /// An empty state in term 1, an hour after the epoch.
+    /// An empty state at the newest cluster version, in term 1, an hour after the epoch.
     #[must_use]
     pub fn new() -> Self {
-        let at = Position { term: Term(1), index: Revision(0) };
-        Self { state: State::new(), at, now: Timestamp::from_millis(3_600_000) }
+        Self::at_version(ClusterVersion::NEWEST)
     }
 
-    /// Like [`Self::new`], at the newest cluster version.
+    /// Like [`Self::new`], at another cluster version. Below the floor, it stands for the replay of old entries.
     #[must_use]
-    pub fn newest() -> Self {
-        let mut lab = Self::new();
-        lab.apply(Command::RaiseVersion { version: quorate_model::ClusterVersion::NEWEST });
-        lab
+    pub fn at_version(version: ClusterVersion) -> Self {
+        let mut state = State::new();
+        state.meta.settings = Arc::new(Settings { version, ..Settings::default() });
+        let at = Position { term: Term(1), index: Revision(0) };
+        Self { state, at, now: Timestamp::from_millis(3_600_000) }
     }
 
     /// Advances the clock.
@@ -187,7 +188,7 @@ pub fn with_image(mut spec: JobSpec, image: &str) -> JobSpec {
     spec
 }
 
-/// Facts of a Linux machine with all runtimes.
+/// Facts of a Linux machine with all runtimes and this build's agent.
 #[must_use]
 pub fn facts(capacity: Resources) -> NodeFacts {
     NodeFacts {
@@ -195,6 +196,7 @@ pub fn facts(capacity: Resources) -> NodeFacts {
         arch: "x86_64".to_owned(),
         runtimes: RuntimeKind::ALL.into_iter().map(|kind| (kind, "1".to_owned())).collect(),
         capacity,
+        capabilities: capability::supported(),
         ..NodeFacts::default()
     }
 }

@@ -26,6 +26,7 @@ mod device;
 pub mod device_paths;
 pub mod dns;
 pub mod event;
+mod feature;
 pub mod fencing;
 pub mod image;
 pub mod image_update;

@@ -20,8 +20,6 @@ mod tunnels;
 
 use std::net::Ipv4Addr;
 
-use quorate_model::ClusterVersion;
-
 pub use self::{
     attachment::{NetworkNeed, declared_ports},
     attachment_table::Attachment,
@@ -67,24 +65,6 @@ impl From<Action> for Command {
     fn from(action: Action) -> Self {
         NetworkOperation { action: Some(action) }.into()
     }
-}
-
-/// The cluster version from which an operation may be proposed.
-pub(crate) fn since(operation: &NetworkOperation) -> ClusterVersion {
-    let uses_safeguards = match &operation.action {
-        Some(Action::Configure(change)) => change.uses_safeguards(),
-        Some(Action::Announce(peer)) if !peer.traffic_faults.is_empty() => return ClusterVersion::V5,
-        Some(Action::Announce(peer)) if peer.tunnel_faults.iter().any(|fault| fault.lossy) => {
-            return ClusterVersion::V5;
-        }
-        Some(Action::Announce(peer)) if !peer.tunnel_faults.is_empty() => return ClusterVersion::V4,
-        Some(Action::Announce(peer)) if !peer.floating.is_empty() => return ClusterVersion::V4,
-        Some(Action::AddAddress(_) | Action::RemoveAddress(_)) => return ClusterVersion::V4,
-        Some(Action::Announce(peer)) if peer.keeps_client_addresses.is_some() => return ClusterVersion::V4,
-        Some(Action::Announce(peer)) => !peer.warnings.is_empty() || !peer.control_addresses.is_empty(),
-        _ => false,
-    };
-    if uses_safeguards { ClusterVersion::V3 } else { ClusterVersion::V2 }
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &NetworkOperation) -> Result<Receipt, Rejection> {

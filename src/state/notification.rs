@@ -10,7 +10,7 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
-use quorate_model::{ClusterVersion, Feature, proto::timestamp};
+use quorate_model::proto::timestamp;
 pub use quorate_proto::api::{Alert, NotificationSettings};
 
 use self::incidents::has_cause;
@@ -20,6 +20,7 @@ pub use self::runs::{has_failures, last_failure, retries, with_reason};
 use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
+    feature::Feature,
     pb::{
         AlertEvent, AlertEventCounter, AlertTransition, IncidentRecord, LastRun, NotificationOperation,
         OpenAlert, Webhook, WebhookAttempt, WebhookEndpoint, notification_operation::Action,
@@ -64,8 +65,7 @@ impl From<Action> for Command {
 
 impl State {
     /// Whether alerts are tracked.
-    #[must_use]
-    pub fn tracks_alerts(&self) -> bool {
+    pub(crate) fn tracks_alerts(&self) -> bool {
         self.has(Feature::Incidents) || self.has_webhooks()
     }
 
@@ -111,19 +111,6 @@ pub fn find<'a>(state: &'a State, name: &str) -> Result<&'a Webhook, Rejection> 
             format!("there is no notification target {name}: see quorate notify ls"),
         )
     })
-}
-
-/// The cluster version from which an operation may be proposed.
-pub(crate) fn since(operation: &NotificationOperation) -> ClusterVersion {
-    match &operation.action {
-        Some(Action::Attempt(attempt)) if attempt.substitute => ClusterVersion::V4,
-        Some(Action::Transitions(all))
-            if all.transitions.iter().filter_map(|one| one.alert.as_ref()).any(has_cause) =>
-        {
-            ClusterVersion::V5
-        }
-        _ => ClusterVersion::V3,
-    }
 }
 
 pub(crate) fn apply(

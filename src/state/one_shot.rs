@@ -7,13 +7,14 @@ use std::{collections::BTreeSet, fmt, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Feature, Job, JobKind, JobStatus, Revision, Task, TaskState,
+    Job, JobKind, JobStatus, Revision, Task, TaskState,
     protection::{promotion_limit, standby_interval},
 };
 
 use crate::{
     State,
     apply::{Transaction, job::put_status},
+    feature::Feature,
     notification::with_reason,
     pb::{DependencyProgress, PromotionCause, VolumePromote, VolumeRecord},
     rollout::dependencies::progress_of,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use prost::Message as _;
-use quorate_model::ClusterVersion;
 use quorate_proto::state::{self as pb, operation::Area};
 
 use crate::{Command, Receipt, Rejection, apply::Transaction, resource::Kind};
@@ -20,28 +19,6 @@ impl Operation {
     #[must_use]
     pub fn area(&self) -> &Area {
         &self.0
-    }
-
-    /// The cluster version from which it may be proposed.
-    pub(crate) fn since(&self) -> ClusterVersion {
-        match self.area() {
-            Area::Rollout(operation) => crate::rollout::since(operation),
-            Area::Volume(operation) => crate::volume::since(operation),
-            Area::Quota(operation) => crate::quota::since(operation),
-            Area::Network(operation) => crate::network::since(operation),
-            Area::Acme(operation) => crate::acme::since(operation),
-            Area::Notification(operation) => crate::notification::since(operation),
-            Area::Intent(operation) => crate::stack_intent::since(operation),
-            Area::Stack(operation) => crate::stack::since(operation),
-            Area::Source(operation) => crate::source::since(operation),
-            Area::Clock(_)
-            | Area::Device(_)
-            | Area::Dns(_)
-            | Area::Control(_)
-            | Area::Image(_)
-            | Area::ImageUpdate(_) => ClusterVersion::V4,
-            _ => ClusterVersion::V2,
-        }
     }
 
     /// The length of [`Self::encode`]'s result.

@@ -6,7 +6,7 @@ mod grants;
 mod holdings;
 
 use quorate_model::{
-    ClusterVersion, InvalidList, JobId, Name,
+    InvalidList, JobId, Name,
     caps::Cap,
     quota::{check_resource, display},
 };
@@ -48,17 +48,6 @@ impl State {
     pub fn quota(&self, namespace: &str) -> Option<&QuotaRecord> {
         self.get(namespace)
     }
-}
-
-/// Older managers would refuse the name of a cap.
-pub(crate) fn since(operation: &QuotaOperation) -> ClusterVersion {
-    let Some(Action::Set(change)) = &operation.action else { return ClusterVersion::V2 };
-    let caps = change.limits.keys().chain(&change.remove).filter_map(|key| Cap::named(key));
-    let versions = caps.map(|cap| match cap {
-        Cap::HistoryBytes | Cap::Sources => ClusterVersion::V4,
-        _ => ClusterVersion::V3,
-    });
-    versions.max().unwrap_or(ClusterVersion::V2)
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &QuotaOperation) -> Result<Receipt, Rejection> {

@@ -4,11 +4,9 @@
 
 use std::time::Duration;
 
-use quorate_model::{
-    Feature, Job, JobKind, JobSpec, Task, TaskState, TaskStatus, recorded::tasks::has_lost_lease,
-};
+use quorate_model::{Job, JobKind, JobSpec, Task, TaskState, TaskStatus, recorded::tasks::has_lost_lease};
 
-use crate::{State, rollout::SlotHeads};
+use crate::{State, feature::Feature, rollout::SlotHeads};
 
 /// What a slot without a live task gets next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

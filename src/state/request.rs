@@ -7,9 +7,9 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::{id::RequestId, time::Timestamp};
-use quorate_model::{Feature, Revision};
+use quorate_model::Revision;
 
-use crate::{Actor, Receipt, Rejection, Request, State};
+use crate::{Actor, Receipt, Rejection, Request, State, feature::Feature};
 
 /// How long an outcome is cached.
 pub const MAX_AGE: Duration = Duration::from_secs(3600);
@@ -95,7 +95,7 @@ impl State {
     fn has_expired(&self, record: &RequestRecord) -> bool {
         let now = self.meta.now;
         let is_old = now > self.after_running(record.at, MAX_AGE);
-        // Managers of earlier releases go by age alone, and every replica must evict the same outcomes.
+        // Entries of earlier versions went by age alone, and a replay must evict the same outcomes.
         if !is_old || !self.has(Feature::Caps) {
             return is_old;
         }

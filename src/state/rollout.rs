@@ -17,7 +17,7 @@ pub(crate) mod version;
 
 use std::sync::Arc;
 
-use quorate_model::{ClusterVersion, Job, Name};
+use quorate_model::{Job, Name};
 
 pub use deployment::{deployment_key, is_automatic_rollback};
 pub(crate) use node::refresh_roles;
@@ -26,7 +26,7 @@ pub use slot::SlotHeads;
 use crate::{
     Command, ErrorKind, Receipt, Rejection, State,
     apply::{Transaction, job},
-    pb::{Deployment, RolloutOperation, RolloutVerb, SlotAction, rollout_operation::Kind},
+    pb::{Deployment, RolloutOperation, RolloutVerb, rollout_operation::Kind},
     resource,
 };
 
@@ -41,23 +41,6 @@ impl From<Kind> for Command {
     fn from(kind: Kind) -> Self {
         RolloutOperation { kind: Some(kind) }.into()
     }
-}
-
-/// The cluster version that an operation needs, given the actions and fields that it uses.
-pub(crate) fn since(operation: &RolloutOperation) -> ClusterVersion {
-    use SlotAction::{Adopt, ConfirmStable, Displace, Release};
-    let uses_safeguards = match &operation.kind {
-        Some(Kind::Step(step)) => step
-            .changes
-            .iter()
-            .any(|change| matches!(change.action(), Displace | Adopt | Release | ConfirmStable)),
-        Some(Kind::Assessment(assessment)) => {
-            assessment.progress.as_ref().is_some_and(|progress| progress.unplaceable || progress.leaving > 0)
-        }
-        Some(Kind::Drain(drain)) => drain.move_volumes,
-        _ => false,
-    };
-    if uses_safeguards { ClusterVersion::V3 } else { ClusterVersion::V2 }
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &RolloutOperation) -> Result<Receipt, Rejection> {

@@ -11,8 +11,6 @@ pub(crate) mod stacks;
 #[cfg(test)]
 mod tests;
 
-use quorate_model::ClusterVersion;
-
 pub use self::{
     log::{MAX_LOG_BYTES, keep_tail},
     record::{MAX_INTERRUPTIONS, MAX_RUNS, is_paused, is_stalled, one_line, options, running, settings},
@@ -67,25 +65,6 @@ pub fn is_confined(state: &State, source: &SourceRecord) -> bool {
 #[must_use]
 pub fn command(namespace: &str, name: &str, action: Action) -> Command {
     SourceOperation { namespace: namespace.to_owned(), name: name.to_owned(), action: Some(action) }.into()
-}
-
-/// The cluster version from which an operation may be proposed.
-pub(crate) fn since(operation: &SourceOperation) -> ClusterVersion {
-    let is_new = match &operation.action {
-        Some(Action::Approve(_) | Action::Refusal(_)) => true,
-        Some(Action::Create(create)) => {
-            let mut keys = create.keys.iter();
-            create.options.is_some()
-                || keys.any(|keys| keys.variables.is_some() || keys.given_identities.is_some())
-        }
-        Some(Action::Update(update)) => {
-            let has_values = update.variables.is_some() || update.given_identities.is_some();
-            has_values || update.options.is_some() || update.expect.is_some()
-        }
-        Some(Action::End(end)) => end.result.is_some(),
-        _ => false,
-    };
-    if is_new { ClusterVersion::V5 } else { ClusterVersion::V4 }
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &SourceOperation) -> Result<Receipt, Rejection> {

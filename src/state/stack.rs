@@ -12,8 +12,6 @@ pub mod succession;
 mod tests;
 mod transfers;
 
-use quorate_model::ClusterVersion;
-
 pub(crate) use self::contents::changed_jobs;
 pub(crate) use self::history::{adopt, adopt_all};
 pub(crate) use self::repin::record_pin;
@@ -40,15 +38,6 @@ pub(crate) const KINDS: &[Kind] =
 impl From<Action> for Command {
     fn from(action: Action) -> Self {
         StackOperation { action: Some(action) }.into()
-    }
-}
-
-/// The cluster version from which an operation may be proposed.
-pub(crate) fn since(operation: &StackOperation) -> ClusterVersion {
-    match &operation.action {
-        Some(Action::PlanSuccession(_) | Action::AdvanceSuccession(_)) => ClusterVersion::V5,
-        Some(Action::Apply(change)) if !change.fingerprints.is_empty() => ClusterVersion::V5,
-        _ => ClusterVersion::V4,
     }
 }
 

@@ -9,7 +9,7 @@ mod record;
 mod supersession;
 mod writes;
 
-use quorate_model::{ClusterVersion, task::cut};
+use quorate_model::task::cut;
 pub use quorate_proto::api::{
     StackFailure, StackFailureKind as FailureKind, StackOperationKind as IntentKind,
     StackOperationState as IntentState,
@@ -112,13 +112,6 @@ impl From<Action> for Command {
     fn from(action: Action) -> Self {
         IntentOperation { action: Some(action) }.into()
     }
-}
-
-/// The cluster version from which an operation may be proposed.
-pub(crate) fn since(operation: &IntentOperation) -> ClusterVersion {
-    let Some(Action::Record(record)) = &operation.action else { return ClusterVersion::V4 };
-    let cancels = record.intent.as_ref().is_some_and(|intent| intent.kind() == IntentKind::Cancel);
-    if cancels { ClusterVersion::V5 } else { ClusterVersion::V4 }
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &IntentOperation) -> Result<Receipt, Rejection> {

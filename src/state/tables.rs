@@ -116,20 +116,16 @@ impl State {
         &self.meta.settings
     }
 
-    /// Whether the cluster version, which every manager supports, includes a feature.
-    #[must_use]
-    pub fn has(&self, feature: quorate_model::Feature) -> bool {
-        self.meta.settings.version >= feature.since()
-    }
-
-    /// Checks that the cluster version, which every manager supports, covers the command and all its fields.
+    /// Checks that the cluster version, which every manager supports, covers the command's fields from above the floor.
     ///
     /// # Errors
     /// [`Rejection::NeedsVersion`]
     pub fn allows(&self, command: &Command) -> Result<(), Rejection> {
-        let needs = command.since();
         let version = self.meta.settings.version;
-        if needs <= version { Ok(()) } else { Err(Rejection::NeedsVersion { needs, version }) }
+        match command.fields_version() {
+            Some(needs) if needs > version => Err(Rejection::NeedsVersion { needs, version }),
+            _ => Ok(()),
+        }
     }
 
     /// All jobs, by number.

@@ -23,7 +23,7 @@ mod submit;
 pub mod transfers;
 
 use quorate_model::{
-    ClusterVersion, JobSpec, Name, Node, NodeStatus, Task,
+    JobSpec, Name, Node, NodeStatus, Task,
     caps::{Cap, Usage},
     protection::scope,
 };
@@ -189,46 +189,6 @@ fn storage_of(state: &State, node: &str) -> NodeStorage {
 impl From<Action> for Command {
     fn from(action: Action) -> Self {
         VolumeOperation { action: Some(action) }.into()
-    }
-}
-
-/// The cluster version from which the operation may be proposed.
-pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
-    match &operation.action {
-        Some(
-            Action::ReportShutdown(_) | Action::KeepStandby(_) | Action::SyncFences(_) | Action::Accept(_),
-        ) => ClusterVersion::V4,
-        Some(Action::Create(create)) if create.image.is_some() => ClusterVersion::V5,
-        Some(Action::KeepHostnames(_) | Action::ReportDisks(_)) => ClusterVersion::V5,
-        Some(Action::StartMove(start)) if start.conversion.is_some() => ClusterVersion::V5,
-        Some(Action::SetPolicy(policy)) if policy.standby.as_ref().is_some_and(|standby| standby.sync) => {
-            ClusterVersion::V5
-        }
-        Some(Action::StartRestore(start)) if start.volumes.iter().any(|one| !one.hostnames.is_empty()) => {
-            ClusterVersion::V5
-        }
-        Some(Action::RebuildReplica(_) | Action::ReleaseStranded(_)) => ClusterVersion::V4,
-        Some(Action::Locate(locate)) if locate.written || !locate.stack.is_empty() => ClusterVersion::V4,
-        Some(Action::StartBackup(start)) if start.scheduled => ClusterVersion::V4,
-        Some(Action::StartRestore(start)) if backups::restore_needs_v4(start) => ClusterVersion::V4,
-        Some(Action::BackupReport(report)) if backups::report_needs_v4(report) => ClusterVersion::V4,
-        Some(Action::Step(step)) if step.saved.as_ref().is_some_and(backups::saved_needs_v4) => {
-            ClusterVersion::V4
-        }
-        Some(Action::SetPolicy(policy)) if policy.covers_paths => ClusterVersion::V4,
-        Some(Action::CreateImage(image)) if image.files => ClusterVersion::V3,
-        Some(Action::Report(report)) if !report.found.is_empty() || report.inventory.is_some() => {
-            ClusterVersion::V3
-        }
-        None
-        | Some(
-            Action::Create(_)
-            | Action::Delete(_)
-            | Action::Report(_)
-            | Action::CreateImage(_)
-            | Action::DeleteImage(_),
-        ) => ClusterVersion::V2,
-        Some(_) => ClusterVersion::V3,
     }
 }
 

@@ -52,7 +52,7 @@ fn spellings_have_one_canonical_form() {
         ("distinct: node.name", "distinct_hosts"),
         ("distinct node.zone 2", "distinct node.zone limit 2"),
     ] {
-        assert_eq!((read(text).to_string().as_str(), read(text).since()), (canonical, ClusterVersion::V2));
+        assert_eq!((read(text).to_string().as_str(), read(text).is_stored_as_fields()), (canonical, false));
     }
 }
 
@@ -68,7 +68,7 @@ fn released_strings_keep_their_meaning() {
         ("node.arch != a >= b", "a >= b"),
     ] {
         let constraint = read(text);
-        assert_eq!((constraint.value.as_str(), constraint.since()), (value, ClusterVersion::V1));
+        assert_eq!((constraint.value.as_str(), constraint.is_stored_as_fields()), (value, true));
         assert_eq!(read(&constraint.to_string()), constraint);
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{Kind, SetField, format};
-use crate::{ClusterVersion, ContainerSpec, InvalidList, JobSpec, RuntimeKind, template};
+use crate::{ContainerSpec, InvalidList, JobSpec, RuntimeKind, template};
 
 /// The maximum number of entries of a list or mapping.
 const MAX_ENTRIES: usize = 256;
@@ -14,7 +14,8 @@ const MAX_KEY_BYTES: usize = 255;
 
 impl JobSpec {
     pub(crate) fn check_options(&self, out: &mut InvalidList) {
-        if self.required_version() == ClusterVersion::V1 {
+        // Release 0.1.0 stored such specs without these checks, and its entries are replayed.
+        if self.is_basic() {
             return;
         }
         let process = self.containers.values().any(|container| container.runtime == RuntimeKind::Process);

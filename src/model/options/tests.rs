@@ -33,11 +33,12 @@ fn spelling_out_defaults_changes_nothing() {
         service(1)
     );
     let spec = with_ports("bridge", &[(80, Some(80), 1, "")]);
-    assert_eq!((spec.required_version(), spec.task_options), (ClusterVersion::V1, TaskOptions::default()));
+    assert!(spec.is_basic());
+    assert_eq!(spec.task_options, TaskOptions::default());
 }
 
 #[test]
-fn any_option_needs_version_2_and_new_tasks() {
+fn any_option_is_found_and_needs_new_tasks() {
     for (spec, fields) in [
         (with_container(json!({"init": false})), "containers.app.init"),
         (with_container(json!({"containerLabels": {"empty": ""}})), "containers.app.containerLabels"),
@@ -46,7 +47,8 @@ fn any_option_needs_version_2_and_new_tasks() {
         (with_ports("", &[(80, Some(80), 2, "::1")]), "ports.p0.count, ports.p0.publish.hostIp"),
     ] {
         assert_eq!(spec.validate(), Ok(()));
-        assert_eq!((spec.required_version(), spec.newest_fields().as_str()), (ClusterVersion::V2, fields));
+        assert_eq!(Vec::from_iter(spec.set_fields().into_iter().map(|set| set.path)).join(", "), fields);
+        assert_eq!((spec.required_version(), spec.newest_fields().as_str()), (ClusterVersion::FLOOR, ""));
         assert!(!spec.runs_like(&service(1)), "{fields}");
     }
 }

@@ -23,7 +23,7 @@ use quorate_state::{
 const ROUNDS: usize = 5;
 
 fn cluster(nodes: u32) -> Result<Lab, Box<dyn Error>> {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     for number in 0..nodes {
         let mut facts = lab::facts(Resources { cpu_millis: 64_000, memory_bytes: 256 << 30 });
         for (label, values) in [("half", 2), ("zone", 3), ("rack", 60)] {

@@ -173,7 +173,7 @@ mod tests {
     }
 
     fn deployed() -> Lab {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         let keyring = SecretKeyringInit { key_id: "k".into(), wrapped: "w".into(), ..Default::default() };
         lab.done(secret_operation::Action::InitKeyring(keyring).into()).unwrap();
         let id = DataId { kind: DataKind::Secret, namespace: "default", name: "restic" };
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_target_on_a_node_needs_the_network_of_the_node() {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         let node = lab.node(1, quorate_model::Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap();
         let name = lab.state.node(node).unwrap().name.to_string();
         for (host, is_restricted) in [("127.0.0.1", true), (name.as_str(), true), ("s3.example.com", false)] {

@@ -84,7 +84,7 @@ fn fuzzed_policies_stay_within_their_namespaces() {
 
 #[test]
 fn a_token_holds_its_name_and_policy_until_it_expires() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let expire_time = Some(timestamp(lab.now.saturating_add(Duration::from_secs(60))));
     let token = |id: &str, policies| {
         let id = id.to_owned();
@@ -141,7 +141,7 @@ fn named(spec: &mut JobSpec, source: &str, device: Option<&str>) {
 
 #[test]
 fn each_sensitive_field_needs_its_own_permission() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     lab.job(edited(|s| named(s, "default_host", Some("/")))).unwrap();
     let base = Grants::of(&custom("*", "job volume", "default").rules);
     let table: [(Edit, Option<Permission>); 22] = [
@@ -183,7 +183,7 @@ fn each_sensitive_field_needs_its_own_permission() {
 
 #[test]
 fn a_command_is_audited_with_its_outcome_in_its_own_entry() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     for expected in [AuditResult::Ok, AuditResult::Failed] {
         let applied = lab.push(&Envelope {
             proposed_at: lab.now,
@@ -207,7 +207,7 @@ fn a_command_is_audited_with_its_outcome_in_its_own_entry() {
 
 #[test]
 fn refusals_evict_only_refusals_and_old_events_expire() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let sequences = |lab: &Lab, newest_first| -> Vec<u64> {
         lab.state.audit_events(0..u64::MAX, newest_first).map(|event| event.sequence).collect()
     };
@@ -229,7 +229,7 @@ fn refusals_evict_only_refusals_and_old_events_expire() {
 
 #[test]
 fn a_cluster_volume_needs_its_namespace_and_the_permission_for_its_driver() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let options =
         VolumeOptions { driver_options: [("device".into(), "/".into())].into(), ..Default::default() };
     let namespace = "default".into();

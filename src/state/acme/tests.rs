@@ -12,7 +12,7 @@ fn configure(lab: &mut Lab, directory: &str, email: &str) {
 }
 
 fn registered() -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let key = SecretKeyringInit { key_id: "k".into(), ..Default::default() };
     lab.done(secret_operation::Action::InitKeyring(key).into()).unwrap();
     configure(&mut lab, "first", "");
@@ -77,9 +77,7 @@ fn retry_after_only_lengthens_the_back_off() {
     let mut lab = registered();
     for (retry_after_ms, expected) in [(DAY, DAY), (1, 3 * FIRST_RETRY_MS)] {
         let failed = AcmeProgress { retry_after_ms, ..progress(Step::Failed("rate limited".into())) };
-        let command = Command::from(Action::Progress(failed));
-        assert_eq!(command.since(), ClusterVersion::V3);
-        lab.done(command).unwrap();
+        lab.done(Action::Progress(failed).into()).unwrap();
         assert_eq!(due_in(&lab), expected);
     }
 }

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use quorate_base::id::ClusterId;
-use quorate_model::{ClusterVersion, Epoch, Feature, Manager, RaftId, Revision, Settings};
+use quorate_model::{ClusterVersion, Epoch, Manager, RaftId, Revision, Settings};
 
-use crate::{Change, Event, Object, Receipt, Rejection, State, apply::Transaction, rollout, tables::event};
+use crate::{
+    Change, Event, Object, Receipt, Rejection, State, apply::Transaction, feature::Feature, rollout,
+    tables::event,
+};
 
 pub(super) fn upsert_manager(
     state: &mut State,

@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorate_model::{Feature, Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Name, Revision};
+use quorate_model::{Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Name, Revision};
 
 use crate::{
     Change, Event, Object, Receipt, Rejection, State,
     apply::{Edit, Transaction},
+    feature::Feature,
     network::service,
     rollout::{
         dependencies, deployment, mode,

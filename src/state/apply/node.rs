@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Feature, Name, Node, NodeFacts, NodeId, NodeStatus, Revision, TaskState, TaskStatus};
+use quorate_model::{Name, Node, NodeFacts, NodeId, NodeStatus, Revision, TaskState, TaskStatus};
 
-use crate::{Change, Event, Object, Receipt, Rejection, State, apply::task, tables::event};
+use crate::{Change, Event, Object, Receipt, Rejection, State, apply::task, feature::Feature, tables::event};
 
 /// Registers a node. Its name is available if it is unused, belongs to the same agent, or belongs to a node that is
 /// down (such as a machine whose disk was wiped).

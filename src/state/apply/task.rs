@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_model::{
-    Explanation, Feature, Job, JobId, JobKind, JobSpec, JobVersion, Node, NodeId, NodeStatus, Revision, Slot,
+    Explanation, Job, JobId, JobKind, JobSpec, JobVersion, Node, NodeId, NodeStatus, Revision, Slot,
     SlotRole, Task, TaskEdit, TaskId, TaskState, TaskStatus, Tracking,
 };
 
 use crate::{
     Change, Event, NewTasks, Object, Receipt, Rejection, Report, SeenTask, State, TaskOrder,
     apply::Edit,
+    feature::Feature,
     rollout::{SlotHeads, dependencies, tracking},
     tables::event,
     volume::hostnames,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{
-    Feature, Invalid, Job, JobSpec, Name, Volume, VolumeOptions,
+    Invalid, Job, JobSpec, Name, Volume, VolumeOptions,
     batch::{MAX_RUNS, Overlap, RunValues, run_name},
 };
 
@@ -12,6 +12,7 @@ use crate::{
     ErrorKind, Receipt, Rejection, State,
     apply::{Edit, Transaction, job::apply_job},
     caps::Author,
+    feature::Feature,
     pb::{BatchRun, BatchRunLink, BatchTemplate},
 };
 

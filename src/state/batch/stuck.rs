@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Feature, Job, JobId, JobSpec, JobStatus, JobVersion, Task};
+use quorate_model::{Job, JobId, JobSpec, JobStatus, JobVersion, Task};
 
 use crate::{
     State,
     apply::{Transaction, job},
+    feature::Feature,
 };
 
 impl State {

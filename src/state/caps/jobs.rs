@@ -6,12 +6,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{
-    Feature, Job, JobSpec, JobVersion, Name, Slot,
+    Job, JobSpec, JobVersion, Name, Slot,
     caps::{Cap, Usage},
 };
 
 use super::Author;
-use crate::{Rejection, State, pb::VolumeRecord};
+use crate::{Rejection, State, feature::Feature, pb::VolumeRecord};
 
 /// A job counts the size of its largest version, so that a namespace at its cap can still update its jobs. This bounds how
 /// much its other versions add.

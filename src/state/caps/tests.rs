@@ -59,7 +59,7 @@ fn used(lab: &Lab, cap: Cap) -> u64 {
 
 #[test]
 fn stopped_jobs_keep_their_ports_and_the_refusal_says_how_to_raise_the_cap() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     for (name, first) in [("a", 10_000), ("b", 12_000)] {
         lab.job(publishing(name, first, 1024)).unwrap();
         lab.done(stop(name)).unwrap();
@@ -78,7 +78,7 @@ fn stopped_jobs_keep_their_ports_and_the_refusal_says_how_to_raise_the_cap() {
 
 #[test]
 fn a_version_that_cannot_return_frees_what_it_had() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     set(&mut lab, Cap::Ports, 10);
     lab.job(publishing("a", 10_000, 10)).unwrap();
     lab.job(service("a", 0)).unwrap();
@@ -88,7 +88,7 @@ fn a_version_that_cannot_return_frees_what_it_had() {
 
 #[test]
 fn some_defaults_bind_only_confined_callers_and_a_set_cap_binds_everyone() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     assert!(as_confined(&mut lab, apply(service("web", 10_001))).unwrap_err().contains("cap on replicas"));
     lab.job(service("web", 10_002)).unwrap();
     // Usage above a cap may stay or fall.
@@ -101,7 +101,7 @@ fn some_defaults_bind_only_confined_callers_and_a_set_cap_binds_everyone() {
 
 #[test]
 fn a_namespace_at_its_size_cap_can_still_update_its_jobs() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     lab.job(service("web", 1)).unwrap();
     let size = used(&lab, Cap::JobBytes);
     set(&mut lab, Cap::JobBytes, size);
@@ -114,7 +114,7 @@ fn a_namespace_at_its_size_cap_can_still_update_its_jobs() {
 
 #[test]
 fn every_retained_version_of_a_config_counts_and_a_snapshot_rebuilds_the_usage() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     set(&mut lab, Cap::ConfigBytes, 25_000);
     lab.job(publishing("a", 10_000, 3)).unwrap();
     lab.done(Action::Create(config(10_000, "one")).into()).unwrap();
@@ -132,7 +132,7 @@ fn every_retained_version_of_a_config_counts_and_a_snapshot_rebuilds_the_usage()
 
 #[test]
 fn a_recreated_config_never_has_a_version_that_an_old_spec_pins() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     lab.done(Action::Create(config(3, "one")).into()).unwrap();
     let mut first = service("tool", 0);
     let reference = DataReference { name: "script".into(), ..Default::default() };
@@ -147,16 +147,15 @@ fn a_recreated_config_never_has_a_version_that_an_old_spec_pins() {
 }
 
 #[test]
-fn nothing_is_capped_while_an_older_manager_could_disagree() {
-    let mut lab = Lab::new();
-    lab.done(Command::RaiseVersion { version: quorate_model::ClusterVersion::V2 }).unwrap();
+fn entries_of_version_2_are_replayed_without_caps() {
+    let mut lab = Lab::at_version(quorate_model::ClusterVersion::V2);
     as_confined(&mut lab, apply(service("web", 10_001))).unwrap();
     assert_eq!(used(&lab, Cap::Replicas), 10_001);
 }
 
 #[test]
 fn volumes_count_from_the_submission_of_their_job() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     set(&mut lab, Cap::Volumes, 2);
     let mounting = |job: &str, source: &str| {
         let options = quorate_model::VolumeOptions { managed: true, ..Default::default() };

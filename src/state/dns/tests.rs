@@ -33,7 +33,7 @@ fn grant(lab: &mut Lab, name: &str, namespace: &str) {
 
 /// Three nodes at 192.168.0.N, and a site in a granted zone.
 fn cluster() -> (Lab, [NodeId; 3]) {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let key = SecretKeyringInit { key_id: "k".into(), ..Default::default() };
     lab.done(secret_operation::Action::InitKeyring(key).into()).unwrap();
     let settings = NetworkSettings { mode: "overlay".into(), ..Default::default() };

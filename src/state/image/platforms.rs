@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_model::recorded::placement as recorded;
 use quorate_model::{ContainerSpec, JobSpec, Name, Node, capability, platform::Platform};
 
-use crate::{Resource, State, pb::ImagePlatforms};
+use crate::{Resource, State, feature, pb::ImagePlatforms};
 
 const MAX_PLATFORMS: usize = 32;
 const MAX_PLATFORM_BYTES: usize = 32;
@@ -32,8 +32,10 @@ impl PlatformNeed {
     #[must_use]
     pub fn admits(&self, node: &Node) -> bool {
         let emulates = |architecture: String| {
-            // An older agent does not report its emulators.
-            !node.facts.prepares() || node.facts.capabilities.contains(&capability::emulation(&architecture))
+            let capabilities = &node.facts.capabilities;
+            // The stored facts of an agent before 0.4.0 do not list its emulators.
+            !capabilities.contains(feature::PREPARATION)
+                || capabilities.contains(&capability::emulation(&architecture))
         };
         self.is_native(node) || (self.may_emulate && self.architectures_for(node).any(emulates))
     }

@@ -3,13 +3,13 @@
 use std::net::{IpAddr, SocketAddrV4};
 
 use quorate_model::{
-    Feature, Name, Node, NodeId, NodeStatus,
+    Name, Node, NodeId, NodeStatus,
     task::{MAX_REASON, cut},
 };
 use quorate_proto::common::{TrafficFault, TunnelFault};
 
 use super::peers;
-use crate::{ErrorKind, Receipt, Rejection, State, apply::Transaction, pb::NetworkPeer};
+use crate::{ErrorKind, Receipt, Rejection, State, apply::Transaction, feature::Feature, pb::NetworkPeer};
 
 const MAX_WARNINGS: usize = 8;
 const MAX_CONTROL_ADDRESSES: usize = 64;
@@ -151,7 +151,7 @@ mod tests {
 
     /// Two nodes. The first has the address and the key 1.
     fn cluster(tunnel: &str) -> (Lab, [NodeId; 2]) {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         let settings =
             NetworkSettings { mode: "overlay".into(), tunnel: tunnel.into(), ..Default::default() };
         lab.done(Action::Configure(settings).into()).unwrap();

@@ -6,11 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use quorate_model::{Feature, Job, JobId, JobSpec, JobStatus, JobVersion};
+use quorate_model::{Job, JobId, JobSpec, JobStatus, JobVersion};
 use quorate_proto::common::{HttpRoute, IngressPort, NetworkSettings};
 
 use crate::{
     Resource, State,
+    feature::Feature,
     pb::{NetworkClaim, ServiceRecord},
 };
 

@@ -8,14 +8,16 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use quorate_model::{
-    Feature, NodeId,
+    NodeId,
     task::{MAX_REASON, cut},
 };
 pub use quorate_proto::common::FloatingAddress;
 use quorate_proto::common::{FloatingReport, NetworkSettings};
 
 use super::{receipt, settings};
-use crate::{ErrorKind, Receipt, Rejection, Resource, State, apply::Transaction, pb::NetworkPeer};
+use crate::{
+    ErrorKind, Receipt, Rejection, Resource, State, apply::Transaction, feature::Feature, pb::NetworkPeer,
+};
 
 /// Each address costs its nodes a keepalived, and the managers' certificates a name.
 const MAX_ADDRESSES: usize = 16;

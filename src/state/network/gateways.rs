@@ -123,7 +123,7 @@ mod tests {
     const TAKEN: &str = "the gateway cannot listen on [::]:80: taken";
 
     fn cluster(mode: &str) -> (Lab, [NodeId; 2]) {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         let settings = NetworkSettings { mode: mode.into(), ..Default::default() };
         lab.done(Action::Configure(settings).into()).unwrap();
         let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };

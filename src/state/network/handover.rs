@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Feature, Job, JobId, JobSpec, JobVersion};
+use quorate_model::{Job, JobId, JobSpec, JobVersion};
 use quorate_proto::common::{HttpRoute, IngressPort};
 
 use super::{claims, retained::unused_parts, service};
 use crate::{
     Receipt, Rejection, State,
     apply::Transaction,
+    feature::Feature,
     pb::{NetworkClaim, ServiceRecord, StackHandover},
 };
 

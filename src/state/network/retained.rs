@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Feature, JobSpec};
+use quorate_model::JobSpec;
 use quorate_proto::common::{HttpRoute, IngressPort, RouteRule};
 
 use super::{
@@ -10,7 +10,7 @@ use super::{
     service::host_ports,
     settings,
 };
-use crate::{State, pb::ServiceRecord};
+use crate::{State, feature::Feature, pb::ServiceRecord};
 
 /// Adds what `old` held to `new`, the record of `spec`, except ports that `spec` uses in another way.
 pub(super) fn add(state: &State, spec: &JobSpec, old: &ServiceRecord, new: &mut ServiceRecord) {

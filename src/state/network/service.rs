@@ -6,8 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model::{
-    Feature, InvalidList, Job, JobId, JobSpec, JobStatus, JobVersion, network::DEFAULT_NETWORK,
-    secret::DataKind,
+    InvalidList, Job, JobId, JobSpec, JobStatus, JobVersion, network::DEFAULT_NETWORK, secret::DataKind,
 };
 use quorate_proto::common::IngressPort;
 
@@ -19,6 +18,7 @@ use super::{
 use crate::{
     Rejection, Resource, State,
     apply::Transaction,
+    feature::Feature,
     pb::{NetworkClaim, ServiceRecord},
     secret::DataId,
 };

@@ -3,13 +3,14 @@
 use std::{net::Ipv4Addr, sync::LazyLock};
 
 use ipnet::Ipv4Net;
-use quorate_model::{Feature, InvalidList, JobId, JobStatus, Name, network::DEFAULT_NETWORK, task::cut};
+use quorate_model::{InvalidList, JobId, JobStatus, Name, network::DEFAULT_NETWORK, task::cut};
 use quorate_proto::{common::NetworkSettings, parse_port_ranges};
 
 use super::{claims, floating, networks, peers, pool::Pool, receipt, service};
 use crate::{
     ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
+    feature::Feature,
     pb::{NetworkConfig, NetworkPeer, ServiceRecord},
 };
 
@@ -323,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_new_overlay_denies_what_is_not_allowed() {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         let change = NetworkSettings { allow_control_ports: "CI, ops".into(), ..Default::default() };
         lab.done(overlay(change)).unwrap();
         let allowed = Restricted::ALL.map(|kind| lab.state.network_settings().allowed(kind));
@@ -332,13 +333,10 @@ mod tests {
 
     #[test]
     fn an_upgraded_overlay_stays_open_with_a_warning() {
-        let mut lab = Lab::new();
-        lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
+        let mut lab = Lab::at_version(ClusterVersion::V2);
         lab.done(overlay(NetworkSettings::default())).unwrap();
-        assert!(!lab.state.network_settings().uses_safeguards());
         let change = NetworkSettings { open_ports: "25".into(), ..Default::default() };
-        assert!(lab.done(overlay(change.clone())).is_err());
-        lab.done(Command::RaiseVersion { version: ClusterVersion::V3 }).unwrap();
+        lab.done(Command::RaiseVersion { version: ClusterVersion::NEWEST }).unwrap();
         lab.done(overlay(change)).unwrap();
         let settings = lab.state.network_settings();
         assert!(Restricted::ALL.iter().all(|kind| settings.allows_all(*kind)));

@@ -1,12 +1,13 @@
 //! The history of alerts. An alert that has a cause is listed in the incident of that cause, and has none of its own.
 
-use quorate_model::{Feature, proto::timestamp, task::cut};
+use quorate_model::{proto::timestamp, task::cut};
 pub use quorate_proto::api::Incident;
 
 use super::{Alert, AlertKind, alert_key, node_subject};
 use crate::{
     Resource, State,
     apply::Transaction,
+    feature::Feature,
     pb::{IncidentRecord, OpenAlert},
 };
 

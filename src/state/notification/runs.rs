@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_model::{Feature, Job, JobId, JobStatus, Name, Task, TaskEventKind};
+use quorate_model::{Job, JobId, JobStatus, Name, Task, TaskEventKind};
 
-use crate::{Resource, State, pb::LastRun};
+use crate::{Resource, State, feature::Feature, pb::LastRun};
 
 /// The age from which a run that keeps ticks from starting counts as hung.
 const HUNG_AFTER: Duration = Duration::from_secs(24 * 3600);

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_model::{ClusterVersion, proto::duration};
+use quorate_model::proto::duration;
 
 use super::*;
 use crate::{
@@ -17,7 +17,7 @@ fn endpoint(name: &str, settings: NotificationSettings) -> Command {
 }
 
 fn lab_with(names: &[&str]) -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let init = SecretKeyringInit { key_id: "k".into(), ..Default::default() };
     lab.done(secret_operation::Action::InitKeyring(init).into()).unwrap();
     for name in names {
@@ -185,10 +185,9 @@ fn alerts_outlast_the_last_webhook_and_numbers_are_not_reused() {
 }
 
 #[test]
-fn webhooks_are_limited_and_need_cluster_version_3() {
+fn webhooks_are_limited() {
     let mut lab = lab_with(&[]);
     let accepted =
         (0..20).filter(|n| lab.done(endpoint(&format!("w{n}"), Default::default())).is_ok()).count();
     assert_eq!(accepted, MAX_WEBHOOKS);
-    assert_eq!(endpoint("ops", Default::default()).since(), ClusterVersion::V3);
 }

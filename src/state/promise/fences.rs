@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_model::{
-    Feature, Job, Task, TaskState,
+    Job, Task, TaskState,
     control::{ContainerControl, TaskControl},
     group,
     protection::promotion_limit,
@@ -15,6 +15,7 @@ use quorate_model::{
 use crate::{
     Change, Object, State,
     apply::Transaction,
+    feature::{AgentFeatures as _, Feature},
     pb::FenceSync,
     tables::event,
     volume::{

@@ -3,14 +3,14 @@
 //! Only a rise is refused, so a namespace whose limit was lowered can still update and shrink its jobs. A write must fit
 //! beside what the other jobs declare (ADR 0028), and beside what their tasks still hold beyond that.
 
-use quorate_model::{Feature, recorded::errors::quota_exceeded};
+use quorate_model::recorded::errors::quota_exceeded;
 use quorate_model::{
     Job, JobSpec,
     quota::{Amounts, JOBS, amount, display},
 };
 
 use super::charges::{active_demand, charge_of, replaced};
-use crate::{ErrorKind, Rejection, State, apply::Transaction, pb::QuotaRecord};
+use crate::{ErrorKind, Rejection, State, apply::Transaction, feature::Feature, pb::QuotaRecord};
 
 /// How much more of a resource the namespace uses with a usage of `after`. 0 if it uses less.
 fn increase(quota: &QuotaRecord, after: &Amounts, resource: &str) -> u64 {

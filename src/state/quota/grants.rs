@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Feature, Job, JobId, Node, NodeStatus, Slot, TaskState};
+use quorate_model::{Job, JobId, Node, NodeStatus, Slot, TaskState};
 
 use super::{
     admission::exceeded,
@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     Replacement, State,
+    feature::Feature,
     pb::{QuotaCharge, QuotaRecord},
 };
 

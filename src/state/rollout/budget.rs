@@ -3,10 +3,10 @@
 //! The leader plans within the budget, but tasks can fail before its plan is committed. So each change is checked again
 //! against the slots that are ready now (ADR 0015).
 
-use quorate_model::{Feature, Job, JobSpec, NodeId, Task, update::UpdatePolicy};
+use quorate_model::{Job, JobSpec, NodeId, Task, update::UpdatePolicy};
 
 use super::SlotHeads;
-use crate::{State, pb::SlotAction};
+use crate::{State, feature::Feature, pb::SlotAction};
 
 /// The ready slots that one step may take away.
 pub(super) struct Budget<'a> {

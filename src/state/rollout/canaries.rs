@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Feature, Job, JobSpec, Slot, SlotRole, Task, TaskState};
+use quorate_model::{Job, JobSpec, Slot, SlotRole, Task, TaskState};
 
 use crate::{
     State,
+    feature::Feature,
     pb::{SlotAction, SlotChange},
 };
 

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    Feature, Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState,
-    dependency::cycle_through, options::Dependency, recorded::dependencies::awaited, task::HealthState,
+    Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState, dependency::cycle_through,
+    options::Dependency, recorded::dependencies::awaited, task::HealthState,
 };
 
 use crate::{
     Rejection, Resource, State,
+    feature::Feature,
     pb::{DependencyProgress, DeploymentStatus},
 };
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    Feature, Job, JobId, JobKind, JobSpec, JobVersion, Task, TaskState,
+    Job, JobId, JobKind, JobSpec, JobVersion, Task, TaskState,
     recorded::authors,
     task::{MAX_REASON, cut},
     update::OnFailure,
@@ -16,6 +16,7 @@ use super::{
 use crate::{
     ErrorKind, Receipt, Rejection, Resource, State, Stored,
     apply::{Transaction, job::receipt},
+    feature::Feature,
     pb::{
         Deployment, DeploymentProgress, DeploymentStatus as Status, Refresh, RolloutAssessment,
         RolloutControl, RolloutVerb,

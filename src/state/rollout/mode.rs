@@ -1,11 +1,12 @@
 //! Changes of a job's type, such as from replicated to global. Only the job of a stack can change it, since cluster version 5.
 
-use quorate_model::{Feature, Invalid, Job, JobSpec, Slot, Task, TaskId, TaskState};
+use quorate_model::{Invalid, Job, JobSpec, Slot, Task, TaskId, TaskState};
 
 use super::deployment;
 use crate::{
     Rejection, State,
     apply::{Transaction, task},
+    feature::Feature,
     stack::succession::written_data,
     volume::{image_volumes, locations::mounts::is_written},
 };

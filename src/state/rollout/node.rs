@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Drain, Feature, InvalidList, Name, Node, NodeId, NodeStatus, Revision, Task, TaskState, TaskStatus,
+    Drain, InvalidList, Name, Node, NodeId, NodeStatus, Revision, Task, TaskState, TaskStatus,
     node::check_labels, task::MAX_REASON,
 };
 
@@ -12,6 +12,7 @@ use super::{name, stale_plan};
 use crate::{
     Change, ErrorKind, Event, Object, Receipt, Rejection, State,
     apply::{Transaction, task},
+    feature::Feature,
     fencing::{outlasts_fence, stranded},
     pb,
     tables::event,

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_model::{Feature, Job, JobSpec, JobVersion, SlotRole, Task};
+use quorate_model::{Job, JobSpec, JobVersion, SlotRole, Task};
 
 use super::{
     dependencies, deployment,
@@ -18,6 +18,7 @@ use super::{
 use crate::{
     State,
     apply::{Transaction, job},
+    feature::Feature,
     pb::{Deployment, DeploymentStatus as Status, Refresh},
 };
 

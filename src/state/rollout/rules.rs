@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Feature, Job, JobSpec, JobVersion, Task, update::OnFailure};
+use quorate_model::{Job, JobSpec, JobVersion, Task, update::OnFailure};
 
 use crate::{
     State,
+    feature::Feature,
     pb::{Deployment, DeploymentStatus},
 };
 

@@ -4,11 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{
-    Feature, Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState,
+    Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState,
     fencing::{fencing_delay, lapse_grace, prompt_delay},
 };
 
-use crate::State;
+use crate::{
+    State,
+    feature::{AgentFeatures as _, Feature},
+};
 
 /// The newest task of each role in a slot, live or not.
 #[derive(Debug, Clone, Copy)]

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Job, JobId, JobVersion, SlotRole, Task, TaskId, TaskState, TaskStatus};
+use quorate_model::{Job, JobId, JobVersion, SlotRole, Task, TaskId, TaskState, TaskStatus};
 
 use super::{SlotHeads, budget::Budget, canaries::Canaries, dependencies, deployment, stale_plan, tracking};
 use crate::{
     Change, NewTasks, Object, Receipt, Rejection, State,
     apply::{Edit, Transaction, task},
+    feature::Feature,
     pb::{RolloutStep, SlotAction, SlotChange},
     tables::event,
 };

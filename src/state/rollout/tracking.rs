@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_model::{
-    CrashStreak, Feature, JobVersion, PROVEN_RUN, PlacementHints, Revision, SlotRole, Task, TaskState,
-    TaskStatus, Tracking, control::Control,
+    CrashStreak, JobVersion, PROVEN_RUN, PlacementHints, Revision, SlotRole, Task, TaskState, TaskStatus,
+    Tracking, control::Control,
 };
 
 use super::SlotHeads;
-use crate::State;
+use crate::{State, feature::Feature};
 
 /// How many nodes a slot remembers having failed on.
 const MAX_FAILED_NODES: usize = 8;

@@ -3,8 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_model::{
-    Feature, ImagePull, Job, JobId, JobOptions, JobSpec, JobStatus, JobVersion, Revision, TaskState,
-    VersionInfo,
+    ImagePull, Job, JobId, JobOptions, JobSpec, JobStatus, JobVersion, Revision, TaskState, VersionInfo,
 };
 
 use super::{
@@ -14,6 +13,7 @@ use super::{
 use crate::{
     Change, ErrorKind, Object, Receipt, Rejection, State,
     apply::{Edit, Transaction, job},
+    feature::Feature,
     pb::{Deployment, DeploymentStatus, Refresh, RolloutReopen, RolloutRestart, RolloutRevert},
     tables::event,
 };

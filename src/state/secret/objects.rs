@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorate_model::{
-    Feature, Job, JobSpec, JobStatus, Name,
+    Job, JobSpec, JobStatus, Name,
     caps::Usage,
     secret::{DataKind, check_object},
 };
@@ -15,6 +15,7 @@ use super::{DataId, keyring, pins};
 use crate::{
     ErrorKind, Receipt, Rejection, Resource as _, State,
     apply::Transaction,
+    feature::Feature,
     pb::{SecretContent, SecretRecord, SecretVersion, SecretWrite, StackRevision},
     rollout::refresh,
 };

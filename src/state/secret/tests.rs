@@ -25,7 +25,7 @@ fn write(value: &str) -> SecretWrite {
 }
 
 fn with_secret() -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     lab.done(init("k", "").into()).unwrap();
     lab.done(Action::Create(write("one")).into()).unwrap();
     lab

@@ -1,9 +1,6 @@
 //! What users and webhooks do to a source.
 
-use quorate_model::{
-    Feature,
-    caps::{Cap, Usage},
-};
+use quorate_model::caps::{Cap, Usage};
 use quorate_proto::api::SourceSettings;
 
 use super::{is_paused, log, options, runs, settings, sharing};
@@ -12,6 +9,7 @@ use crate::{
     access::check_bindings,
     apply::Transaction,
     caps::Author,
+    feature::Feature,
     pb::{SealedValue, SourceCreate, SourceRecord, SourceUpdate},
     secret::keyring,
 };

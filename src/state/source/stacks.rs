@@ -1,12 +1,13 @@
 //! How a source and its stack affect each other.
 
-use quorate_model::{Feature, JobVersion, Name, NodeStatus};
+use quorate_model::{JobVersion, Name, NodeStatus};
 use quorate_proto::api::{SourceRunState, StackOrigin};
 
 use super::{baseline, edits, role, running, runs::running_mut};
 use crate::{
     ErrorKind, Operation, Rejection, State,
     apply::Transaction,
+    feature::Feature,
     pb::{
         RolloutVerb, SourceRecord, StackApply, StackIntent, StackRevision,
         intent_operation::Action as Intent, operation::Area, rollout_operation::Kind,

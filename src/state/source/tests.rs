@@ -15,7 +15,7 @@ fn web(tag: &str) -> JobSpec {
 }
 
 fn deployed() -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     lab.add_source(SourceSettings::default()).unwrap();
     lab.deploy_commit("a", web("a")).unwrap();
     lab
@@ -105,7 +105,7 @@ fn the_fallback_outlasts_many_failed_commits() {
 fn a_stack_that_is_taken_over_is_the_fallback_if_it_is_healthy() {
     // No task runs here, so only a service without replicas is healthy.
     for (replicas, fallback) in [(0, 1), (1, 0)] {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         lab.job(JobSpec { kind: JobKind::Service { replicas }, ..web("old") }).unwrap();
         lab.add_source(SourceSettings::default()).unwrap();
         lab.begin_run("a").unwrap();

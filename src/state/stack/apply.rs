@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Feature, JobSpec, Name, Revision};
+use quorate_model::{JobSpec, Name, Revision};
 
 use super::history;
 use crate::{
     Command, ErrorKind, Operation, Receipt, Rejection, Resource as _, State,
     access::audit_log,
     apply::{Transaction, job},
+    feature::Feature,
     pb::{
         AuditContext, SecretRecord, StackApply, StackBasis, StackRevision, StackScale, StackWrite,
         stack_write::Command as Write,

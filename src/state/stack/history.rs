@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use quorate_model::{
-    Feature, Name,
+    Name,
     caps::{Cap, Usage},
 };
 
@@ -10,6 +10,7 @@ use super::{contents, fingerprints, health, repin};
 use crate::{
     Resource, State,
     apply::Transaction,
+    feature::Feature,
     pb::{StackApply, StackRevision},
     source::stacks::{commit_of, forget_revisions, is_needed},
 };

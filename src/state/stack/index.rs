@@ -25,7 +25,7 @@ impl State {
             && let Some(members) = self.stacks.get_mut(&stack)
         {
             members.remove(&job.name);
-            // Older clients remove a stack job by job, and never say that it is gone.
+            // A stack can be removed job by job, and then no command says that it is gone.
             if members.is_empty() {
                 self.stacks.remove(&stack);
                 history::forget(self, &stack.0, &stack.1);

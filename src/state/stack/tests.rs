@@ -60,7 +60,7 @@ fn waits(lab: &Lab, name: &str) -> bool {
 
 #[test]
 fn a_rejected_write_undoes_the_earlier_ones() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let change = plan(&lab, &[service("db", "db:1"), service("web", "")]);
     let applied = lab.apply(Action::Apply(change).into());
     assert!(matches!(applied.outcome, Err(Rejection::JobInvalid(_))));
@@ -70,7 +70,7 @@ fn a_rejected_write_undoes_the_earlier_ones() {
 
 #[test]
 fn of_two_plans_on_one_state_the_second_is_stale_even_if_they_write_different_jobs() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     up(&mut lab, &[service("db", "db:1"), service("web", "web:1")]);
     let second = plan(&lab, &[service("db", "db:2")]);
     up(&mut lab, &[service("web", "web:2")]);
@@ -81,8 +81,7 @@ fn of_two_plans_on_one_state_the_second_is_stale_even_if_they_write_different_jo
 
 #[test]
 fn an_upgrade_adopts_a_stack_and_its_last_job_takes_the_history_along() {
-    let mut lab = Lab::new();
-    lab.done(Command::RaiseVersion { version: ClusterVersion::V3 }).unwrap();
+    let mut lab = Lab::at_version(ClusterVersion::V3);
     let jobs = ["db", "web"].map(|name| {
         let id = lab.job(service(name, "app:1")).unwrap();
         lab.job_record(id).unwrap()
@@ -110,7 +109,7 @@ fn an_upgrade_adopts_a_stack_and_its_last_job_takes_the_history_along() {
 
 #[test]
 fn failed_attempts_do_not_push_out_the_revision_that_worked() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     up(&mut lab, &[service("web", "web:1")]);
     assert_eq!(target(&lab), None);
     up(&mut lab, &[service("web", "web:2")]);
@@ -129,7 +128,7 @@ fn failed_attempts_do_not_push_out_the_revision_that_worked() {
 
 #[test]
 fn a_full_history_loses_old_revisions_and_then_sources_but_refuses_nothing() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let limits = [("history-bytes".to_owned(), 25_000)].into();
     let change = pb::QuotaSet { namespace: "default".to_owned(), limits, ..Default::default() };
     lab.done(pb::QuotaOperation { action: Some(pb::quota_operation::Action::Set(change)) }.into()).unwrap();
@@ -145,7 +144,7 @@ fn a_full_history_loses_old_revisions_and_then_sources_but_refuses_nothing() {
 
 #[test]
 fn a_pull_without_files_keeps_the_files_and_leaves_changes_by_hand_out_of_its_revision() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let sources = Some(SealedSources { data: vec![1].into(), ..Default::default() });
     let first = plan(&lab, &[service("web", "web:1"), service("db", "db:1")]);
     lab.done(Action::Apply(StackApply { sources: sources.clone(), ..first }).into()).unwrap();
@@ -175,7 +174,7 @@ fn a_pull_without_files_keeps_the_files_and_leaves_changes_by_hand_out_of_its_re
 
 #[test]
 fn a_revision_keeps_an_upload_that_no_job_version_has_any_more() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let built = format!("{}default/web:1", quorate_model::image::PREFIX);
     up(&mut lab, &[service("web", &built)]);
     for version in 2..20 {
@@ -186,7 +185,7 @@ fn a_revision_keeps_an_upload_that_no_job_version_has_any_more() {
 
 #[test]
 fn a_dependency_is_skipped_for_one_update() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let mut web = service("web", "web:1");
     web.job_options.depends_on.push(Dependency { job: "db".to_owned(), ..Dependency::default() });
     lab.job(web.clone()).unwrap();
@@ -204,7 +203,7 @@ fn a_dependency_is_skipped_for_one_update() {
 
 #[test]
 fn an_optional_dependency_is_awaited_only_while_it_may_come_up() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let mut web = service("web", "web:1");
     web.job_options.depends_on.push(Dependency {
         job: "cache".to_owned(),
@@ -221,7 +220,7 @@ fn an_optional_dependency_is_awaited_only_while_it_may_come_up() {
 
 #[test]
 fn a_service_that_exits_cleanly_has_worked_and_is_recorded_as_stopped() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let mut seed = service("seed", "seed:1");
     seed.restart.condition = quorate_model::RestartCondition::Never;
     up(&mut lab, std::slice::from_ref(&seed));

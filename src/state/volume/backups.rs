@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Feature, InvalidList, Name,
+    InvalidList, Name,
     caps::{Cap, Usage},
     protection::check_rate,
     proto::timestamp,
@@ -33,6 +33,7 @@ use super::{
 use crate::{
     ErrorKind, Receipt, Rejection, State,
     apply::Transaction,
+    feature::Feature,
     pb::{BackupReport, BackupStart, RestoreStart, RestoredVolume, SavedBackup, backup_report::Outcome},
     stack::awaited_restore,
 };
@@ -88,24 +89,6 @@ pub(super) fn succeed(tx: &mut Transaction<'_>, transfer: VolumeTransfer, saved:
 
 fn warnings(saved: &SavedBackup) -> Vec<String> {
     saved.warnings.iter().take(MAX_WARNINGS).map(|text| clip(text)).collect()
-}
-
-/// Whether managers below cluster version 4 would drop a part of it.
-pub(super) fn saved_needs_v4(saved: &SavedBackup) -> bool {
-    saved.pause_ms.is_some() || !saved.warnings.is_empty()
-}
-
-/// See [`saved_needs_v4`].
-pub(super) fn report_needs_v4(report: &BackupReport) -> bool {
-    match &report.outcome {
-        Some(Outcome::Saved(saved)) => saved_needs_v4(saved),
-        outcome => matches!(outcome, Some(Outcome::Checked(_) | Outcome::JobSettings(_))),
-    }
-}
-
-/// See [`saved_needs_v4`].
-pub(super) fn restore_needs_v4(start: &RestoreStart) -> bool {
-    start.source.is_some() || start.volumes.iter().any(|one| !one.location.is_empty() || one.image.is_some())
 }
 
 pub(super) fn record_failure(tx: &mut Transaction<'_>, transfer: &VolumeTransfer, reason: &str) {

@@ -1,7 +1,7 @@
 //! Creates, binds and deletes volumes at a user's request.
 
 use quorate_model::{
-    Feature, InvalidList, JobSpec, Name, Node, NodeStatus, Task, TaskState, VolumeOptions,
+    InvalidList, JobSpec, Name, Node, NodeStatus, Task, TaskState, VolumeOptions,
     caps::{Cap, Usage},
     volume::{MAX_NAME, check_name, check_options},
 };
@@ -17,6 +17,7 @@ use super::{
 use crate::{
     ErrorKind, Rejection, State,
     apply::Transaction,
+    feature::{AgentFeatures as _, Feature},
     pb::{NodeStorage, VolumeBind, VolumeCreate, VolumeDelete},
 };
 

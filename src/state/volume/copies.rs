@@ -4,7 +4,7 @@
 //! exactly one of them at each revision.
 
 use quorate_model::{
-    Feature, Invalid, Node, Task, TaskState,
+    Invalid, Node, Task, TaskState,
     stack::STACK_LABEL,
     volume::{MAX_ID, MAX_NAME, check_name, normalize},
 };
@@ -27,6 +27,7 @@ use super::{
 use crate::{
     ErrorKind, Rejection, Resource as _, State,
     apply::Transaction,
+    feature::{AgentFeatures as _, Feature},
     pb::{NodeStorage, VolumeRecord},
 };
 

@@ -9,7 +9,7 @@ mod settling;
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Feature, Invalid, Job, JobSpec, Node, protection::standby_interval, volume::contains};
+use quorate_model::{Invalid, Job, JobSpec, Node, protection::standby_interval, volume::contains};
 use quorate_proto::{
     agent::{DiskPart, NodeVolume},
     common::SyncState,
@@ -26,6 +26,7 @@ use super::{
 use crate::{
     Rejection, Resource, State,
     apply::Transaction,
+    feature::Feature,
     pb::{DiskPair, NodeStorage, PairedDisk, VolumeRecord},
 };
 

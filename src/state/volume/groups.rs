@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Feature, Job, JobSpec, Name, Slot, Task, volume::contains};
+use quorate_model::{Job, JobSpec, Name, Slot, Task, volume::contains};
 
 use super::{
     data_groups, image_volumes,
     locations::{self, mounts},
     may_have_volumes, mounted_by, reach,
 };
-use crate::{State, pb::VolumeRecord};
+use crate::{State, feature::Feature, pb::VolumeRecord};
 
 /// Volumes that are connected by the replicas that mount them, whether or not those run.
 #[derive(Debug, Clone, Default)]

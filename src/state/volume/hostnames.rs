@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use quorate_model::{
-    Feature, InvalidList, Job, JobSpec, Name, NodeId, Slot, SlotRole, Task, TaskEventKind, TaskState,
-    hostname, options::format::canonical,
+    InvalidList, Job, JobSpec, Name, NodeId, Slot, SlotRole, Task, TaskEventKind, TaskState, hostname,
+    options::format::canonical,
 };
 use quorate_proto::common::{Format, ReplicaHostname};
 
@@ -15,6 +15,7 @@ use super::{groups::Group, mounted_by, wrong_state};
 use crate::{
     Rejection, Resource, State,
     apply::Transaction,
+    feature::{AgentFeatures as _, Feature},
     pb::{HostnamesKeep, KeptHostname},
 };
 

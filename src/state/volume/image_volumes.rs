@@ -5,14 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{
-    Feature, JobSpec, Slot, Task, TaskId, VolumeOptions, image::is_digest, volume::name_part,
-};
+use quorate_model::{JobSpec, Slot, Task, TaskId, VolumeOptions, image::is_digest, volume::name_part};
 use quorate_proto::agent::ImageVolume;
 
 use super::placement::new_record;
 use crate::{
     State,
+    feature::Feature,
     pb::{VolumeCopy, VolumeRecord},
 };
 

@@ -5,12 +5,13 @@
 //! rule before it proposes a report.
 
 use prost::Message as _;
-use quorate_model::{Feature, Node};
+use quorate_model::Node;
 use quorate_proto::agent::NodeVolume;
 
 use super::{placement::epoch_tag, reports::record_of, storage_of};
 use crate::{
     State,
+    feature::Feature,
     pb::{Inventory, StorageReport, VolumeRecord},
 };
 
@@ -66,7 +67,7 @@ mod tests {
 
     #[test]
     fn a_node_introduces_volumes_only_after_a_join_or_a_restore() {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         lab.node(1, Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap();
         let volume = new_record(&lab.state, ("shop", "data"), &Default::default(), "").spec().clone();
         let older = NodeVolume { id: "data.abcdefgh-1-7".to_owned(), ..volume.clone() };

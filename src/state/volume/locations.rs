@@ -8,12 +8,16 @@ pub(crate) mod history;
 pub mod mounts;
 
 use quorate_model::{
-    Feature, JobSpec, Node,
+    JobSpec, Node,
     volume::{bind_device, contains, name_part, normalize, overlaps},
 };
 use quorate_proto::agent::NodeVolume;
 
-use crate::{State, pb::VolumeRecord};
+use crate::{
+    State,
+    feature::{AgentFeatures as _, Feature},
+    pb::VolumeRecord,
+};
 
 const PREFIX: &str = "location.";
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Drain, Feature, Job, Node, Task, TaskState, protection::check_rate};
+use quorate_model::{Drain, Job, Node, Task, TaskState, protection::check_rate};
 use quorate_proto::{
     agent::NodeVolume,
     common::{
@@ -23,6 +23,7 @@ use super::{
 use crate::{
     Change, ErrorKind, Object, Receipt, Rejection, State,
     apply::Transaction,
+    feature::{AgentFeatures as _, Feature},
     pb::{DeploymentStatus, DiskPair, MoveStart, VolumeRecord},
     tables::event,
 };

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use quorate_model::recorded::placement as recorded;
 use quorate_model::{
-    Feature, JobSpec, Node, NodeId, Slot, Task, VolumeOptions, explain::abbreviate, quantity::memory,
+    JobSpec, Node, NodeId, Slot, Task, VolumeOptions, explain::abbreviate, quantity::memory,
     stack::STACK_LABEL, volume::DEFAULT_CLASS,
 };
 use quorate_proto::agent::NodeVolume;
@@ -17,6 +17,7 @@ use super::{
 use crate::{
     Resource as _, State,
     apply::{Edit, Transaction},
+    feature::{AgentFeatures as _, Feature},
     pb::{NodeStorage, ReplicaRebuild, VolumeRecord},
 };
 

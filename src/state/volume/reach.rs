@@ -1,6 +1,6 @@
 //! Keeps the paths of nodes out of the reach of callers who may not mount them.
 
-use quorate_model::{Feature, JobSpec, protection::standby_interval};
+use quorate_model::{JobSpec, protection::standby_interval};
 use quorate_proto::common::VolumePolicy;
 
 use super::{
@@ -8,7 +8,7 @@ use super::{
     locations::{self, mounts},
     policies,
 };
-use crate::State;
+use crate::{State, feature::Feature};
 
 /// Whether a stored policy may decide about a group.
 #[must_use]

@@ -1,7 +1,7 @@
 //! The exchange with agents: what a node must do, and what it reports.
 
 use quorate_model::{
-    Feature, Name,
+    Name,
     volume::{MAX_ID, MAX_SIZE, check_name},
 };
 use quorate_proto::{
@@ -18,6 +18,7 @@ use super::{
 use crate::{
     State,
     apply::Transaction,
+    feature::Feature,
     pb::{NodeStorage, StorageReport, VolumeCopy, VolumeRecord},
 };
 

@@ -9,7 +9,7 @@ mod summary;
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Task};
+use quorate_model::Task;
 use quorate_proto::common::{CopyRole, SyncState, VolumeTransferKind};
 
 pub(super) use self::promotion::promote;
@@ -24,6 +24,7 @@ use super::{
 use crate::{
     Rejection, State,
     apply::Transaction,
+    feature::{AgentFeatures as _, Feature},
     pb::{DiskPair, StandbyCreate, StandbyRelease, StandbyReport, VolumeRecord},
 };
 

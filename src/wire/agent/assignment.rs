@@ -172,7 +172,7 @@ pub struct Wanted {
     pub desired: TaskState,
     /// How often a user asked for a restart in place.
     pub restarts_asked: u32,
-    /// The generation of the task's control. Older agents do not know it, so hashes and held sets leave it out.
+    /// The generation of the task's control. Hashes and held sets leave it out.
     pub control: u32,
 }
 

@@ -105,7 +105,6 @@ fn service(state: &State, id: u32) -> Option<pb::MapService> {
     let replicas_have_data = spec.replica_name().is_some()
         && (spec.volume_requests().any(|request| request.options.per_slot)
             || !quorate_state::volume::image_volumes::of_job(state, spec).is_empty());
-    let [routes, routes_with_rules, latest_routes] = routes::by_release(&service.routes);
     Some(pb::MapService {
         replicas_have_data,
         stack: spec.job_options.stack.clone(),
@@ -118,10 +117,9 @@ fn service(state: &State, id: u32) -> Option<pb::MapService> {
         vip: address_text(service.vip),
         networks: service.networks.clone(),
         ingress: service.ingress.clone(),
-        routes,
-        routes_with_rules,
-        latest_routes,
+        routes: service.routes.clone(),
         authenticators: routes::authenticators(state, service),
+        ..pb::MapService::default()
     })
 }
 

@@ -7,8 +7,6 @@ use crate::generated::agent::{SyncVolumesRequest, SyncVolumesResponse, VolumeOrd
 
 /// The size at which a message is full.
 const PAGE_BYTES: usize = 1 << 20;
-/// Agents that do not read pages accept 4 MiB.
-const UNPAGED_BYTES: usize = 7 << 19;
 
 /// Takes entries from the front while there is `room`. The last one may exceed it.
 fn fill<T: Message>(entries: &mut Vec<T>, room: &mut usize) -> Vec<T> {
@@ -27,7 +25,6 @@ pub fn report_parts(mut report: SyncVolumesRequest) -> Vec<SyncVolumesRequest> {
     let mut deleted = std::mem::take(&mut report.deleted);
     let mut found = std::mem::take(&mut report.found);
     let mut volumes = std::mem::take(&mut report.volumes);
-    let known = report.known.take();
     let mut parts = Vec::new();
     loop {
         let mut room = PAGE_BYTES;
@@ -38,7 +35,7 @@ pub fn report_parts(mut report: SyncVolumesRequest) -> Vec<SyncVolumesRequest> {
             ..report.clone()
         };
         if deleted.is_empty() && found.is_empty() && volumes.is_empty() {
-            parts.push(SyncVolumesRequest { known, ..part });
+            parts.push(part);
             return parts;
         }
         parts.push(SyncVolumesRequest { continued: true, ..part });
@@ -58,23 +55,11 @@ pub fn orders_page(mut orders: VolumeOrders, skip: u64) -> SyncVolumesResponse {
     let skip = usize::try_from(skip).unwrap_or(usize::MAX);
     let skipped = orders.delete.drain(..skip.min(orders.delete.len())).count();
     orders.keep.drain(..(skip - skipped).min(orders.keep.len()));
-    let page = take(&mut orders, PAGE_BYTES);
+    let mut room = PAGE_BYTES;
+    let page =
+        VolumeOrders { delete: fill(&mut orders.delete, &mut room), keep: fill(&mut orders.keep, &mut room) };
     let more = !orders.delete.is_empty() || !orders.keep.is_empty();
     SyncVolumesResponse { orders: Some(page), orders_hash, more, recorded: false }
-}
-
-/// The orders for an agent that does not read pages. If they do not fit, those that it has yet to carry out come first.
-#[must_use]
-pub fn unpaged(mut orders: VolumeOrders) -> VolumeOrders {
-    if orders.encoded_len() <= UNPAGED_BYTES {
-        return orders;
-    }
-    orders.keep.sort_by_key(|order| order.created);
-    take(&mut orders, UNPAGED_BYTES)
-}
-
-fn take(orders: &mut VolumeOrders, mut room: usize) -> VolumeOrders {
-    VolumeOrders { delete: fill(&mut orders.delete, &mut room), keep: fill(&mut orders.keep, &mut room) }
 }
 
 #[cfg(test)]
@@ -85,7 +70,7 @@ mod tests {
     fn orders() -> VolumeOrders {
         let volume =
             |id: u32| NodeVolume { id: id.to_string(), stack: "x".repeat(25_000), ..Default::default() };
-        let status = |id| VolumeStatus { volume: Some(volume(id)), created: id != 299, ..Default::default() };
+        let status = |id| VolumeStatus { volume: Some(volume(id)), ..Default::default() };
         VolumeOrders { delete: (0..50).map(volume).collect(), keep: (50..300).map(status).collect() }
     }
 
@@ -101,8 +86,6 @@ mod tests {
             }
         }
         assert!(all == orders());
-        let old = unpaged(orders());
-        assert!(old.encoded_len() < 4 << 20 && old.delete.len() == 50 && !old.keep[0].created);
     }
 
     #[test]

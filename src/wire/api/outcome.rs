@@ -56,7 +56,7 @@ pub(super) fn has_run(task: &Task) -> bool {
     task.running_since.is_some() || task.exit_code.is_some()
 }
 
-/// The rule of [`Task::could_not_start`], which older managers do not set.
+/// The rule of [`Task::could_not_start`].
 #[must_use]
 pub fn could_not_start(task: &Task) -> bool {
     matches!(task.state(), TaskState::Rejected | TaskState::Failed) && !has_run(task)

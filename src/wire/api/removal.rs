@@ -1,6 +1,4 @@
 //! What removing or pruning a stack deletes, and in which order.
-//!
-//! A manager plans from its state. A client of an older manager lists the objects, and calls the same function.
 
 use std::collections::{BTreeMap, BTreeSet};
 

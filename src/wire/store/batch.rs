@@ -56,7 +56,7 @@ pub fn fingerprint(command: &Command) -> u64 {
 }
 
 fn seal(envelope: &Envelope, (format, since): Format) -> pb::Envelope {
-    let needs = envelope.command.needs().max(since);
+    let needs = envelope.command.needs().unwrap_or(since).max(since);
     pb::Envelope {
         kind: envelope.command.kind().number().into(),
         format,

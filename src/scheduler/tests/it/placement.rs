@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    ClusterVersion, Constraint, JobId, JobKind, JobSpec, NodeCondition, NodeFacts, NodeId, NodeStatus, Port,
-    Resources, RuntimeKind, Slot, Strategy, TaskId, capability,
+    Constraint, JobId, JobKind, JobSpec, NodeCondition, NodeFacts, NodeId, NodeStatus, Port, Resources,
+    RuntimeKind, Slot, Strategy, TaskId, capability,
 };
 use quorate_scheduler::{Scheduled, schedule};
 use quorate_state::{
@@ -278,26 +278,23 @@ fn what_does_not_fit_leaves_room_for_what_does() {
 }
 
 #[test]
-fn a_task_with_new_fields_waits_for_an_agent_that_supports_them() {
+fn a_node_whose_stored_facts_are_of_an_older_agent_gets_no_task() {
     let mut lab = Lab::new();
-    lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
-    let old = lab.node(1, room(1000, 1024)).unwrap();
-    let mut spec = service("web", room(0, 0));
-    spec.containers.values_mut().for_each(|container| container.options.tty = true);
-    submit(&mut lab, spec, 1);
-    assert_eq!(reasons(&lab), ["1 of 1 node: the agent does not support containers.app.tty: upgrade n1"]);
+    let capabilities = (2..=4).map(capability::spec_capability).collect();
+    lab.node_with(1, NodeFacts { capabilities, ..facts(room(1000, 1024)) }).unwrap();
+    submit(&mut lab, service("web", room(0, 0)), 1);
+    assert_eq!(
+        reasons(&lab),
+        ["1 of 1 node: agent n1 runs a release before 0.5.0: upgrade it to 0.5.0 first"]
+    );
     let task = plan(&lab).unplaced[0].1[0];
-    let stale_plan = lab.done(Command::AssignTasks { placements: vec![(task, old)] }).unwrap();
-    assert!(!stale_plan.is_whole(), "the state machine checks the capability too");
-    let upgraded = NodeFacts { capabilities: capability::supported(), ..facts(room(1000, 1024)) };
-    let new = lab.node_with(2, upgraded).unwrap();
-    assert_eq!(plan(&lab).placed, [(task, new)]);
+    let upgraded = lab.node(1, room(1000, 1024)).unwrap();
+    assert_eq!(plan(&lab).placed, [(task, upgraded)]);
 }
 
 #[test]
 fn tasks_are_spread_over_the_values_of_a_label_while_they_fit() {
     let mut lab = Lab::new();
-    lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
     for (number, zone) in (1..).zip(["a", "a", "a", "b", "c"]) {
         let labels = [("zone".to_owned(), zone.to_owned())].into();
         let hostname = format!("host-{number}");

@@ -26,7 +26,7 @@ pub(crate) fn prefer(condition: &str, weight: i32) -> NodeAffinity {
 
 /// Nodes with room for ten tasks and an agent of release 0.1.0, each from its `KEY=VALUE` labels.
 pub(crate) fn cluster(nodes: &[impl AsRef<str>]) -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     for (number, labels) in (0..).zip(nodes) {
         let pairs = labels.as_ref().split(' ').filter_map(|label| label.split_once('='));
         let labels = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();

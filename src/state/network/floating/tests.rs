@@ -17,7 +17,7 @@ fn configure(mode: &str) -> Command {
 
 /// The first node holds the address, and the second stands by.
 fn cluster() -> (Lab, [NodeId; 2]) {
-    cluster_in(Lab::newest())
+    cluster_in(Lab::new())
 }
 
 fn cluster_in(mut lab: Lab) -> (Lab, [NodeId; 2]) {
@@ -74,9 +74,7 @@ fn an_address_is_judged_by_the_checks_of_its_current_holder() {
 
 #[test]
 fn a_check_is_not_stored_before_version_5() {
-    let mut lab = Lab::new();
-    lab.apply(Command::RaiseVersion { version: ClusterVersion::V4 });
-    let (mut lab, [first, second]) = cluster_in(lab);
+    let (mut lab, [first, second]) = cluster_in(Lab::at_version(ClusterVersion::V4));
     let before = lab.state.network_peer(second).cloned();
     report_check(&mut lab, second, first, true);
     assert_eq!(lab.state.network_peer(second).cloned(), before);

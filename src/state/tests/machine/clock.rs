@@ -21,7 +21,7 @@ const YEAR: Duration = Duration::from_hours(365 * 24);
 const START: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 fn cluster() -> Lab {
-    let mut lab = Lab { now: START, ..Lab::newest() };
+    let mut lab = Lab { now: START, ..Lab::new() };
     set_ahead(&mut lab, Duration::ZERO);
     lab
 }
@@ -177,7 +177,7 @@ fn only_a_step_back_that_no_leap_explains_may_leave_the_clock_behind() {
 
 #[test]
 fn a_time_that_an_earlier_release_left_ahead_is_corrected() {
-    let mut lab = Lab { now: START, ..Lab::newest() };
+    let mut lab = Lab { now: START, ..Lab::new() };
     let job = periodic_job(&mut lab);
     lab.pass(YEAR);
     start_run(&mut lab, job);

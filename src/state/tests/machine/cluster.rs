@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::{id::ClusterId, time::Timestamp};
-use quorate_model::{
-    ClusterVersion, Epoch, Manager, NodeFacts, RaftId, Revision, Settings, Term, capability,
-};
+use quorate_model::{ClusterVersion, Epoch, Manager, RaftId, Revision, Settings, Term};
 use quorate_state::{Actor, Builder, Command, Envelope, Halt, Meta, Record, Rejection, lab::Lab};
 
 use crate::{name, refusal, service, truth};
@@ -63,7 +61,7 @@ fn settings_out_of_range_are_refused() {
 
 #[test]
 fn the_version_rises_once_every_manager_supports_it_and_settings_cannot_change_it() {
-    let mut lab = Lab::new();
+    let mut lab = Lab::at_version(ClusterVersion::V1);
     let version = |lab: &Lab| lab.state.settings().version;
     let manager = |id, host, follows| Command::UpsertManager {
         manager: Manager { can_follow: ClusterVersion(follows), ..manager(id, host) },
@@ -89,14 +87,8 @@ fn meta(version: u32) -> Record {
 }
 
 #[test]
-fn a_command_that_the_cluster_does_not_have_yet_is_refused_and_may_be_sent_again() {
-    let mut old = Builder::default();
-    old.push(meta(0)).unwrap();
-    let mut lab = Lab { state: old.finish().unwrap(), ..Lab::new() };
-    let refused = refusal(&mut lab, Command::MarkState);
-    let needs = ClusterVersion::V1;
-    let version = ClusterVersion(0);
-    assert_eq!(refused, Rejection::NeedsVersion { needs, version });
+fn a_command_that_is_refused_for_the_version_may_be_sent_again() {
+    let refused = Rejection::NeedsVersion { needs: ClusterVersion::NEWEST, version: ClusterVersion::FLOOR };
     assert!(!refused.is_remembered());
 }
 
@@ -141,22 +133,13 @@ fn replicated_time_never_goes_back() {
 }
 
 #[test]
-fn new_fields_are_refused_until_the_cluster_version_covers_them() {
+fn up_to_the_floor_only_a_raise_stops_an_older_manager() {
     let mut spec = service(1);
     spec.containers.values_mut().for_each(|container| container.options.tty = true);
-    let facts = NodeFacts { capabilities: capability::supported(), ..NodeFacts::default() };
-    for command in [
-        Command::ApplyJob { spec: spec.into(), expect: None },
-        Command::RegisterNode { name: name("n1"), agent: "a1".into(), facts: facts.into() },
-    ] {
-        let mut lab = Lab::new();
-        let needs = ClusterVersion::V2;
-        assert_eq!(command.needs(), needs, "an older manager stops at the entry");
-        assert_eq!(
-            refusal(&mut lab, command.clone()),
-            Rejection::NeedsVersion { needs, version: ClusterVersion::V1 }
-        );
-        lab.done(Command::RaiseVersion { version: needs }).unwrap();
-        lab.done(command).unwrap();
+    let apply = Command::ApplyJob { spec: spec.into(), expect: None };
+    assert_eq!(apply.needs(), None);
+    Lab::at_version(ClusterVersion::V2).done(apply).unwrap();
+    for version in [ClusterVersion::FLOOR, ClusterVersion::NEWEST] {
+        assert_eq!(Command::RaiseVersion { version }.needs(), Some(version));
     }
 }

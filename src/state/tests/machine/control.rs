@@ -1,17 +1,16 @@
 //! Requests to stop, restart and pause the containers of a task.
 
 use quorate_model::control::{KILL, Suspension};
-use quorate_model::{JobKind, JobVersion, Resources, Slot, Task, TaskId, TaskState, TaskStatus, capability};
+use quorate_model::{JobKind, JobVersion, Resources, Slot, Task, TaskId, TaskState, TaskStatus};
 use quorate_state::lab::{self, Lab};
 use quorate_state::pb::{ControlAction as Action, ControlOperation};
 use quorate_state::{Command, NewTasks, Report};
 
 /// A running task with the containers `app` and `guest`.
 fn running(is_capable: bool) -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let mut facts = lab::facts(Resources { cpu_millis: 8_000, memory_bytes: 8 << 30 });
-    facts.capabilities = capability::supported();
-    facts.capabilities.extend(is_capable.then(|| capability::CONTROL.to_owned()));
+    facts.capabilities.retain(|one| is_capable || one != "control");
     let node = lab.node_with(1, facts).unwrap();
     let mut spec = lab::spec("web", JobKind::Service { replicas: 1 }).unwrap();
     let (_, main) = spec.containers.pop_first().unwrap();
@@ -112,7 +111,6 @@ fn a_bad_request_or_an_older_agent_changes_nothing() {
     assert!(lab.done(ControlOperation { grace_ms: Some(u64::MAX), ..stop }.into()).is_err());
     assert!(!ask(&mut lab, Action::Pause, &[]));
     assert_eq!(*newest(&lab), before);
-    assert!(lab.state.control_obstacle(&before).unwrap().contains("node n1"));
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn the_generator_gets_every_command_accepted() {
     let mut accepted = Accepted::default();
     let mut rng = Rng::seeded(1);
     for _ in 0..SCRIPTS {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         for _ in 0..MAX_COMMANDS {
             let envelope = generator::envelope(&lab, rng.next_u64());
             let applied = lab.push(&envelope);

@@ -2,7 +2,7 @@
 
 use quorate_base::id::ClusterId;
 use quorate_model::{
-    Epoch, JobSpec, Mount, NodeStatus, Resources, TaskState, Term, Volume, VolumeOptions, capability,
+    Epoch, JobSpec, Mount, NodeStatus, Resources, TaskState, Term, Volume, VolumeOptions,
     disk::{DiskClaim, DiskRole, SyncState},
     options::{MountOptions, StandbyOptions},
 };
@@ -34,12 +34,11 @@ fn act(lab: &mut Lab, action: Action) {
 
 /// Two nodes that can have synchronous disks.
 fn cluster() -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let mut settings = lab.state.network_settings().clone();
     settings.mode = "overlay".into();
     lab.done(network_operation::Action::Configure(settings).into()).unwrap();
-    let mut facts = lab::facts(Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 });
-    facts.capabilities = capability::supported();
+    let facts = lab::facts(Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 });
     for number in [1, 2] {
         let node = lab.node_with(number, facts.clone()).unwrap().0;
         let peer = pb::NetworkPeer { node, address: format!("192.0.2.{number}"), ..Default::default() };
@@ -359,8 +358,7 @@ fn standby(lab: &Lab) -> PairedDisk {
 /// Adds the node with this number, and gives it the standby.
 fn replace_standby(lab: &mut Lab, number: u32) {
     let node = format!("n{number}");
-    let mut facts = lab::facts(Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 });
-    facts.capabilities = capability::supported();
+    let facts = lab::facts(Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 });
     lab.node_with(number, facts).unwrap();
     let mut storage = pb::StorageReport { node: node.clone(), ..Default::default() };
     storage.classes.entry("local".into()).or_default().capacity_bytes = 100 << 30;

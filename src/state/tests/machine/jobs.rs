@@ -115,10 +115,8 @@ fn a_job_is_stopped_restarted_purged_and_forgotten() {
     lab.report(task, TaskState::Shutdown).unwrap();
     lab.done(Command::RemoveTasks { tasks: vec![task] }).unwrap();
     let applied = lab.apply(Command::ForgetJob { job });
-    assert!(matches!(
-        (applied.events[0].change, &applied.events[0].object),
-        (Change::Deleted, Object::Job(_))
-    ));
+    let mut changes = applied.events.iter().map(|event| (event.change, &event.object));
+    assert!(changes.any(|change| matches!(change, (Change::Deleted, Object::Job(_)))));
     assert!(lab.state.job(job).is_none() && lab.state.job_named(&name("default"), &name("web")).is_none());
     assert_eq!(lab.job(service(1)).unwrap(), JobId(1), "numbers are never used again");
 }
@@ -210,7 +208,7 @@ fn a_digest_that_managers_filled_in_makes_no_new_version_unless_the_image_is_pul
 
 #[test]
 fn a_new_service_without_replicas_is_deployed_by_its_own_write() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     for (job, replicas, status) in [("idle", 0, "successful"), ("busy", 1, "running")] {
         let id = lab.job(JobSpec { name: name(job), ..service(replicas) }).unwrap();
         assert_eq!(lab.state.deployment(&record(&lab, id)).unwrap().status().as_str(), status);

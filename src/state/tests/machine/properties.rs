@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use quorate_model::{JobId, NodeId, Task, TaskId};
+use quorate_model::{ClusterVersion, JobId, NodeId, Task, TaskId};
 use quorate_state::{
     Applied, Change, Command, Envelope, Event, Object, Receipt, Record, Resource as _, State,
     lab::Lab,
@@ -127,8 +127,8 @@ fn step(lab: &mut Lab, envelope: &Envelope) -> Applied {
 
 proptest! {
     #[test]
-    fn any_script_keeps_the_state_true(script in prop::collection::vec(envelope(), 1..120)) {
-        let mut lab = Lab::new();
+    fn any_script_of_version_1_keeps_the_state_true(script in prop::collection::vec(envelope(), 1..120)) {
+        let mut lab = Lab::at_version(ClusterVersion::V1);
         for envelope in &script {
             step(&mut lab, envelope);
         }
@@ -148,7 +148,7 @@ proptest! {
     fn any_script_of_the_newest_version_keeps_the_state_true(
         seeds in prop::collection::vec(any::<u64>(), 1..=MAX_COMMANDS),
     ) {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         let mut restarted = lab.clone();
         for (position, seed) in seeds.iter().enumerate() {
             if position % 50 == 0 {

@@ -92,7 +92,7 @@ fn a_plan_s_refusal_and_a_reused_id_are_not_remembered() {
 
 #[test]
 fn memory_of_requests_is_bounded_by_age() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     for round in 0..50 {
         ask(&mut lab, "ann", &format!("r{round}"), round, 1);
         lab.pass(Duration::from_secs(360));
@@ -114,7 +114,7 @@ fn jump_after_two_requests(lab: &mut Lab, jump: Duration) {
 #[test]
 fn a_retry_is_recognised_after_the_clock_jumps_ahead() {
     for hours in [1, 24, 24 * 365] {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         jump_after_two_requests(&mut lab, Duration::from_secs(hours * 3600 + 1));
         lab.pass(request::RETRY_WINDOW);
         lab.state = truth::rebuilt(&lab.state);
@@ -130,7 +130,7 @@ fn a_retry_is_recognised_after_the_clock_jumps_ahead() {
 
 #[test]
 fn a_jump_of_the_clock_spares_only_recent_requests() {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     ask(&mut lab, "ann", "earlier", 9, 9);
     lab.pass(request::RETRY_WINDOW + Duration::from_secs(1));
     jump_after_two_requests(&mut lab, request::MAX_AGE * 2);
@@ -139,9 +139,8 @@ fn a_jump_of_the_clock_spares_only_recent_requests() {
 }
 
 #[test]
-fn requests_expire_by_age_alone_while_a_manager_may_run_an_earlier_release() {
-    let mut lab = Lab::new();
-    lab.apply(Command::RaiseVersion { version: ClusterVersion::V2 });
+fn requests_of_version_2_expire_by_age_alone() {
+    let mut lab = Lab::at_version(ClusterVersion::V2);
     jump_after_two_requests(&mut lab, request::MAX_AGE * 2);
     assert_eq!(lab.state.request_count(), 1);
 }

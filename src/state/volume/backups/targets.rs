@@ -4,13 +4,13 @@
 //! find out. The state therefore records the targets that confined callers have introduced, and nodes check those.
 
 use quorate_model::{
-    Feature, Name,
+    Name,
     options::BackupOptions,
     protection::endpoint::{self, is_node_local_host, without_port},
 };
 use quorate_proto::common::{ConfinedTarget, VolumePolicy};
 
-use crate::{Resource, State, apply::Transaction, caps::Author, volume::transfers};
+use crate::{Resource, State, apply::Transaction, caps::Author, feature::Feature, volume::transfers};
 
 impl Resource for ConfinedTarget {
     const KIND: u32 = 55;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    Feature, InvalidList, JobSpec, Name, VolumeOptions,
+    InvalidList, JobSpec, Name, VolumeOptions,
     caps::{Cap, Usage},
     stack::STACK_LABEL,
     volume::{contains, is_system_path, name_part, normalize, overlaps},
@@ -16,6 +16,7 @@ use super::{
 use crate::{
     Rejection, Resource as _, State,
     apply::Transaction,
+    feature::Feature,
     pb::{VolumeCopy, VolumeLocate, VolumeRecord},
     volume::{
         self, copies,

@@ -1,12 +1,12 @@
 //! The locations that a job mounts, and which of them the cluster tracks.
 
 use quorate_model::{
-    Feature, JobSpec, Name, Volume,
+    JobSpec, Name, Volume,
     volume::{bind_device, is_system_path, normalize, overlaps},
 };
 
 use super::{overlapping, stands_for};
-use crate::{State, pb::VolumeRecord, volume};
+use crate::{State, feature::Feature, pb::VolumeRecord, volume};
 
 /// One path or volume of the engine that a job mounts.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //! Data without a write that the volume lacks is a retired copy, which only changes its role. Other data is a kept copy. It is
 //! the seed of a new standby copy, and stays whole unless the volume turns out to have all its content.
 
-use quorate_model::{Feature, capability, protection::standby_interval, volume::overlaps};
+use quorate_model::{protection::standby_interval, volume::overlaps};
 use quorate_proto::{
     agent::{FormerData, NodeVolume},
     common::CopyRole,
@@ -13,6 +13,7 @@ use super::{Set, emptied::is_emptied, has_failed_disk, is_lost, original, sets};
 use crate::{
     Rejection, State,
     apply::Transaction,
+    feature::{Feature, RETURNS},
     pb::{PromotionCause, VolumePromote, VolumeRecord},
     volume::{self, copies, groups::Group, policies, transfers, unavailable, users},
 };
@@ -83,7 +84,7 @@ fn is_supported(state: &State, record: &VolumeRecord) -> bool {
     let node = record.home().and_then(|home| volume::node(state, home));
     state.has(Feature::Returns)
         && record.spec().disk.is_none()
-        && node.is_some_and(|node| node.facts.capabilities.contains(capability::RETURNS))
+        && node.is_some_and(|node| node.facts.capabilities.contains(RETURNS))
 }
 
 fn is_intact(record: &VolumeRecord) -> bool {

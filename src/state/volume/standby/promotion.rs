@@ -1,7 +1,7 @@
 //! Puts a copy in a volume's place.
 
 use quorate_model::{
-    Feature, NodeStatus, RuntimeKind, Task, TaskState, TaskStatus,
+    NodeStatus, RuntimeKind, Task, TaskState, TaskStatus,
     volume::{MAX_NAME, check_name},
 };
 use quorate_proto::{agent::NodeVolume, common::CopyRole};
@@ -12,6 +12,7 @@ use super::{
 use crate::{
     ErrorKind, Rejection, State,
     apply::{Transaction, task},
+    feature::Feature,
     notification::{self, AlertKind},
     pb::{Promotion, PromotionCause, VolumePromote, VolumeRecord},
     volume::{

@@ -7,7 +7,7 @@ mod properties;
 mod scopes;
 mod versions;
 
-use quorate_model::{JobKind, JobSpec, NodeFacts, NodeId, Port, Resources, Slot, TaskId, capability};
+use quorate_model::{JobKind, JobSpec, NodeId, Port, Resources, Slot, TaskId};
 use quorate_state::{
     Command, NewTasks, Receipt, Record, State,
     lab::{self, Lab},
@@ -20,14 +20,14 @@ fn configure(settings: Value) -> Command {
 }
 
 fn cluster(settings: Value) -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     lab.done(configure(settings)).unwrap();
     lab
 }
 
 fn join(lab: &mut Lab, number: u32) -> NodeId {
     let facts = lab::facts(Resources { cpu_millis: 100_000, memory_bytes: 1 << 40 });
-    let node = lab.node_with(number, NodeFacts { capabilities: capability::supported(), ..facts }).unwrap();
+    let node = lab.node_with(number, facts).unwrap();
     let peer = pb::NetworkPeer { node: node.0, address: format!("192.0.2.{number}"), ..Default::default() };
     lab.done(Action::Announce(peer).into()).unwrap();
     node

@@ -54,16 +54,15 @@ fn the_api_has_the_defaults_of_job_files() {
 }
 
 #[test]
-fn the_version_error_names_the_fields_and_the_managers_to_upgrade() {
-    let v1 = ClusterVersion::V1;
-    let v2 = ClusterVersion::V2;
-    let managers = [("m3", v1), ("m2", v2), ("m1", v1)];
-    check_managers_support(&rich_service(), v1, managers).unwrap();
-    let error = check_managers_support(&service_with_options(), v1, managers).unwrap_err();
+fn the_version_error_names_the_managers_to_upgrade() {
+    let spec = service_with_options();
+    let floor = ClusterVersion::FLOOR;
+    let older = ClusterVersion::V4;
+    check_managers_support(&spec, floor, [("m1", floor), ("m2", ClusterVersion::NEWEST)]).unwrap();
+    // No field is newer than the floor yet, so only a cluster below it gets the error.
+    let error =
+        check_managers_support(&spec, older, [("m3", older), ("m2", floor), ("m1", older)]).unwrap_err();
     assert_eq!(error.reason, Reason::ClusterTooOld);
-    assert_eq!(
-        error.message,
-        "job default/options needs cluster version 2 for network.mode, containers.app.security.capDrop, \
-         containers.app.init and 3 more, but the cluster is at version 1: upgrade managers m1, m3"
-    );
+    assert!(error.message.starts_with("job default/options needs cluster version 5"), "{error:?}");
+    assert!(error.message.ends_with("but the cluster is at version 4: upgrade managers m1, m3"), "{error:?}");
 }

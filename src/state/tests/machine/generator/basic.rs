@@ -8,7 +8,6 @@ use quorate_model::{
     JobVersion, Manager, Name, NodeCondition, NodeId, NodeStatus, RaftId, Resources, Revision, Settings,
     Slot, Task, TaskHealth, TaskId, TaskState, TaskStatus, Volume,
     batch::PeriodicOptions,
-    capability,
     options::{DataReference, Dependency, NodeLossOptions, UpdateOptions},
 };
 use quorate_state::{Command, NewTasks, Report, TaskOrder, lab};
@@ -178,7 +177,6 @@ impl Generator<'_> {
             _ => {
                 let mut facts =
                     lab::facts(Resources { cpu_millis: self.rng.between(2, 8) * 100, memory_bytes: 1 << 30 });
-                facts.capabilities = capability::supported();
                 if self.rng.chance(0.05) {
                     facts.conditions.insert(NodeCondition::ShuttingDown, "script".into());
                 }

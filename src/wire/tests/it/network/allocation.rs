@@ -64,7 +64,7 @@ fn exhausted_ranges_are_explained_and_can_be_widened() {
 
 #[test]
 fn a_job_from_before_networking_stays_as_it_is_until_it_lists_a_network() {
-    let lab = &mut Lab::newest();
+    let lab = &mut Lab::new();
     expect(lab, run("a/old", "ingress=81"), "networking is off");
     expect(lab, run("a/old", ""), "");
     expect(lab, configure(json!({"mode": "overlay"})), "");

@@ -1,22 +1,49 @@
-//! What each cluster version has added.
+//! What each cluster version has changed in how entries are applied.
 //!
-//! Managers of different releases must apply the log alike, and an older agent ignores what it does not know. So code asks
-//! the state or a node for the feature that it needs, and only this table knows the version.
+//! An entry is replayed under the version that the cluster had then, and for the agents that it had then. So the state
+//! machine asks the state or a node for the feature that it needs, and only this table knows the version.
 
-use crate::ClusterVersion;
+use quorate_model::{ClusterVersion, NodeFacts};
+
+use crate::State;
+
+/// The capability of an agent that reports its emulators.
+pub(crate) const PREPARATION: &str = "preparation";
+/// The capability of an agent that carries out a task's control.
+pub(crate) const CONTROL: &str = "control";
+/// The capability of an agent that turns replaced data into a standby copy.
+pub(crate) const RETURNS: &str = "returns";
+
+impl State {
+    /// Whether the cluster version includes a feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.settings().version >= feature.since()
+    }
+}
+
+/// The features of a node's agent.
+pub(crate) trait AgentFeatures {
+    /// Whether the agent does its part of a feature.
+    fn has(&self, feature: Feature) -> bool;
+}
+
+impl AgentFeatures for NodeFacts {
+    fn has(&self, feature: Feature) -> bool {
+        self.supports(feature.since())
+    }
+}
 
 macro_rules! features {
     ($($version:ident { $($(#[$doc:meta])+ $name:ident,)+ })+) => {
         /// A behaviour that a cluster, or an agent, has from some version on.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum Feature {
+        pub(crate) enum Feature {
             $($($(#[$doc])+ $name,)+)+
         }
 
         impl Feature {
             /// The first version that has it. That of a released feature never changes.
-            #[must_use]
-            pub const fn since(self) -> ClusterVersion {
+            const fn since(self) -> ClusterVersion {
                 match self {
                     $($(Self::$name)|+ => ClusterVersion::$version,)+
                 }
@@ -35,10 +62,6 @@ features! {
         NodeCollection,
         /// Cluster volumes.
         Volumes,
-        /// The records of the cluster's certificate authority.
-        CertificateAuthority,
-        /// Registry credentials from a secret.
-        RegistrySecrets,
     }
     V3 {
         /// Refreshes, halted updates and the other rules that keep a release from spreading.
@@ -59,20 +82,8 @@ features! {
         RunOrigins,
         /// Versions of a secret that continue after it is created again.
         SecretNumbering,
-        /// The condition of a node whose agent is stalled.
-        StalledNodes,
-        /// Leases that grow with the cluster.
-        StretchedLeases,
-        /// The options of a drain.
-        DrainOptions,
         /// Nodes' network warnings and control addresses, and the checks of network settings.
         NetworkSafeguards,
-        /// Containers that start behind a gate instead of a holder.
-        Gates,
-        /// Alerts and their targets.
-        Notifications,
-        /// Renewals of certificates at the time that their issuer asks for.
-        RenewalSchedules,
         /// Copies of files to and from containers and volumes.
         FileTransfers,
         /// Moves, standby copies and backups.
@@ -93,44 +104,24 @@ features! {
         Handovers,
         /// Stored stacks, with their revisions, operations and alerts.
         Stacks,
-        /// Stacks that follow a Git repository.
-        Sources,
         /// Prepared images and their spare copies.
         KeptImages,
-        /// Records of the nodes' devices.
-        Devices,
-        /// Floating addresses.
-        FloatingAddresses,
-        /// DNS zones whose records the cluster keeps.
-        DnsZones,
         /// Clients' addresses that reach the tasks.
         ClientAddresses,
         /// Reports of dead tunnels.
         TunnelFaults,
         /// Ports and routes that keep working for the tasks of an earlier version.
         RetainedRoutes,
-        /// The position in the log that a leader shows to nodes.
-        LeaderPositions,
-        /// Steps of the cluster's time that can be undone.
-        ClockSteps,
-        /// Notifications that a node delivers for the leader.
-        SubstituteDeliveries,
-        /// Spare managers that take the place of a voter.
-        VoterSwaps,
     }
     V5 {
         /// Jobs that serve until their successors do.
         Successions,
-        /// Takeovers of Docker Compose projects.
-        Takeovers,
         /// Sources that deploy only what a commit changes, with approvals and edits.
         SelectiveDeploys,
         /// Alerts that are tracked without a target, as incidents.
         Incidents,
         /// Reports of failing traffic, lossy tunnels and checked holders of addresses.
         TrafficFaults,
-        /// Pulls that are known to make no progress.
-        StalledPulls,
         /// Failed disks and lost engines, and the tasks that leave them.
         MachineFaults,
         /// Replaced data that becomes its node's standby copy.

@@ -21,7 +21,7 @@ mod volumes;
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, NodeId};
+use quorate_model::NodeId;
 use quorate_state::{State, notification::incidents::has_cause, pb::AlertTransition};
 
 pub use self::history::History;
@@ -120,9 +120,7 @@ pub fn transitions(view: &State, seen: &Observations) -> Vec<AlertTransition> {
     sources::judge(&mut survey, view, seen.now);
     stacks::judge(&mut survey, seen);
     let mut all = survey.finish();
-    if view.has(Feature::Incidents) {
-        incidents::relate(view, seen.now, &mut all);
-    }
+    incidents::relate(view, seen.now, &mut all);
     // An effect can be recorded only after its cause.
     all.sort_by_key(|one| one.alert.as_ref().map(|alert| (!alert.namespace.is_empty(), has_cause(alert))));
     all.truncate(MAX_TRANSITIONS);

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Job, JobKind, JobSpec, JobStatus, Slot, Task, TaskId, TaskState};
+use quorate_model::{Job, JobKind, JobSpec, JobStatus, Slot, Task, TaskId, TaskState};
 use quorate_scheduler::Relocation;
 use quorate_state::{Command, State, one_shot};
 
@@ -88,7 +88,7 @@ fn abandoned(
     let mut found = BTreeSet::new();
     for task in tasks.iter().filter(|task| task.is_live()) {
         let Some(mut due) = abandon_at(view, spec, task) else { continue };
-        let needs_replacement_first = view.has(Feature::BatchPolicies) && !is_draining(view, task);
+        let needs_replacement_first = !is_draining(view, task);
         if needs_replacement_first && due <= now {
             if let Some(fenced_at) = tick.fenced_at(view, task) {
                 due = fenced_at;
@@ -184,12 +184,8 @@ impl BatchPlan<'_> {
     fn is_useful(&self, slot: &SlotTasks<'_>) -> bool {
         let Some(live) = slot.live() else { return false };
         // A task that may not run twice cannot be replaced, so it waits for its node.
-        let is_given_up = self.abandoned.contains(&live.id) && !self.at_most_once();
+        let is_given_up = self.abandoned.contains(&live.id) && !self.spec.runs_at_most_once();
         is_current(self.job, live) && !is_evicted(self.view, live) && !is_given_up
-    }
-
-    fn at_most_once(&self) -> bool {
-        self.view.has(Feature::BatchPolicies) && self.spec.runs_at_most_once()
     }
 
     /// Up to `count` new tasks, in the lowest free slots.
@@ -227,7 +223,7 @@ impl BatchPlan<'_> {
             return restart::next(self.view, self.job, self.spec, slot, self.now);
         };
         let is_freed_at_once = ends_at_once(self.view, live) && !slot.is_stopping(self.view);
-        if !is_freed_at_once || self.at_most_once() {
+        if !is_freed_at_once || self.spec.runs_at_most_once() {
             return Next::Wait;
         }
         // The task is not to blame, so no attempt is used. A new version starts its own count.

@@ -11,8 +11,8 @@ use std::{
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Explanation, Feature, Job, JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState,
-    TaskStatus, Term, update::MIN_HEALTHY,
+    Explanation, Job, JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus,
+    Term, update::MIN_HEALTHY,
 };
 use quorate_state::{
     Actor, Command, Envelope, Position, Receipt, Rejection, Report, State, apply,
@@ -88,7 +88,7 @@ fn blocked(
     now: Timestamp,
 ) -> Option<(Vec<TaskId>, Arc<Explanation>)> {
     let job = after.job(job)?;
-    let spec = job.spec().filter(|spec| !spec.kind.is_batch() && after.has(Feature::Deployments))?;
+    let spec = job.spec().filter(|spec| !spec.kind.is_batch())?;
     let must_go = |task: &&Arc<Task>| {
         after
             .node_of(task)
@@ -227,7 +227,7 @@ impl Simulation {
         } else {
             return None;
         };
-        // Backdate the start, so that a rollout at cluster version 1 proceeds.
+        // Backdate the start, so that the task counts as having run for a while.
         let since = self.now.saturating_sub(Duration::from_secs(60));
         let running_since = (next == TaskState::Running).then_some(since);
         let status = TaskStatus::by_manager(next, self.now);

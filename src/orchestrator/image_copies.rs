@@ -151,7 +151,7 @@ fn previous_version(job: &Job, current: &JobSpec) -> Option<JobVersion> {
 
 fn can_keep(node: &Node) -> bool {
     node.status == NodeStatus::Ready
-        && node.facts.prepares()
+        && node.facts.meets_floor()
         && node.facts.runtimes.contains_key(&RuntimeKind::Docker)
 }
 

@@ -93,7 +93,7 @@ pub struct Tick<'a> {
     pub track: Track,
     /// The start of this leader's work.
     pub takeover: Takeover,
-    /// Whether the pass belongs to a plan, which assumes that every node can prepare for its tasks.
+    /// Whether the pass belongs to a plan or a simulation, which assumes that every node can prepare for its tasks.
     pub is_simulated: bool,
 }
 

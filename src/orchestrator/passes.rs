@@ -166,6 +166,11 @@ impl Passes {
         }
     }
 
+    /// Sets [`Tick::is_simulated`] for the following passes. It suits a simulated cluster whose nodes carry out no preparations.
+    pub fn assume_prepared(&mut self, is_assumed: bool) {
+        self.is_simulated = is_assumed;
+    }
+
     /// Makes the next pass cover everything that the last one did.
     pub fn retry(&mut self) {
         self.last.iter_mut().for_each(|last| last.repeat = true);
@@ -349,7 +354,7 @@ mod tests {
 
     #[test]
     fn a_sweep_drops_the_subscriptions_of_purged_jobs() {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         let mut passes = Passes::default();
         let mut spec = lab::spec("monitor", JobKind::Global).unwrap();
         spec.job_options.depends_on.push(Dependency {

@@ -69,7 +69,7 @@ fn preempt_when_prepared(view: &State, tick: &Tick<'_>, mut nominations: Vec<Nom
         let node = NodeId(nomination.node.filter(|_| !nomination.victims.is_empty())?);
         let waiting = view.task(TaskId(nomination.task))?;
         let successor = Successor { waiting, version: waiting.version, node };
-        preparation::applies(view, tick, view.spec_of(waiting)?)
+        preparation::applies(tick, view.spec_of(waiting)?)
             .then(|| preparation::check(view, successor, Timestamp::EPOCH))
     };
     let mut attempts = Vec::new();

@@ -45,17 +45,16 @@ pub(crate) struct Successor<'a> {
 }
 
 /// Whether the tasks of `spec` are prepared for.
-pub(crate) fn applies(view: &State, tick: &Tick<'_>, spec: &JobSpec) -> bool {
-    !tick.is_simulated && is_needed(view, spec)
+pub(crate) fn applies(tick: &Tick<'_>, spec: &JobSpec) -> bool {
+    !tick.is_simulated && is_needed(spec)
 }
 
 /// The same outside a dry run.
-pub(crate) fn is_needed(view: &State, spec: &JobSpec) -> bool {
-    let has_needs = spec.containers.values().any(|container| match container.runtime {
+pub(crate) fn is_needed(spec: &JobSpec) -> bool {
+    spec.containers.values().any(|container| match container.runtime {
         RuntimeKind::Docker => true,
         RuntimeKind::Process | RuntimeKind::Fake => container.references().next().is_some(),
-    });
-    has_needs && view.keeps_images() && view.nodes().any(|node| node.facts.prepares())
+    })
 }
 
 /// How far the successor's node is. Failures before `since` are forgiven.
@@ -66,9 +65,6 @@ pub(crate) fn check(view: &State, successor: Successor<'_>, since: Timestamp) ->
 /// The same for a successor in `job`, which need not be the job of the task that it replaces.
 pub(crate) fn check_for(view: &State, job: JobId, successor: Successor<'_>, since: Timestamp) -> Verdict {
     let Successor { waiting, version, node } = successor;
-    if !view.node(node).is_some_and(|node| node.facts.prepares()) {
-        return Verdict::Ready;
-    }
     let record = view.preparation_of(job, waiting.slot, version);
     let begin = |failures| {
         Verdict::Begin(Preparation {

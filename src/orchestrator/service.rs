@@ -35,9 +35,7 @@ mod surge;
 mod survey;
 mod turns;
 mod updates;
-mod v1;
 
-use quorate_model::Feature;
 use quorate_state::{
     Command, State,
     pb::{self, rollout_operation::Kind},
@@ -59,14 +57,10 @@ impl Reconciler for Service {
         let mut balancer = Balancer::new(view, rebalance::PASS_EFFORT);
         for job in tick.jobs(view).filter(|job| job.status.wants_tasks()) {
             let Some(spec) = job.spec().filter(|spec| !spec.kind.is_batch()) else { continue };
-            if view.has(Feature::Deployments) {
-                let context = Context::new(view, tick, job, spec);
-                outcome.commands.extend(plan(&context, &mut balancer));
-                if let Some(at) = context.wake_at() {
-                    outcome.wake_job(job.id, at);
-                }
-            } else {
-                v1::reconcile(view, job, spec, tick.moment(view), &mut outcome);
+            let context = Context::new(view, tick, job, spec);
+            outcome.commands.extend(plan(&context, &mut balancer));
+            if let Some(at) = context.wake_at() {
+                outcome.wake_job(job.id, at);
             }
         }
         outcome

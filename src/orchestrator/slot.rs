@@ -47,11 +47,6 @@ impl<'a> SlotTasks<'a> {
     pub(crate) fn is_stopping(&self, view: &State) -> bool {
         view.is_stopping(self.tasks.iter().copied())
     }
-
-    /// The task before the newest.
-    pub(crate) fn predecessor(&self) -> Option<&'a Task> {
-        self.tasks.iter().rev().nth(1).copied()
-    }
 }
 
 /// Whether the task's node is down.

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use quorate_model::Feature;
 use quorate_state::State;
 
 /// Heartbeats per lease.
@@ -19,12 +18,7 @@ const MAX_STRETCH: u32 = BEATS_PER_LEASE - 1;
 /// shorten the lease of the others.
 #[must_use]
 pub fn stretch(view: &State) -> u32 {
-    // Agents also take longer to look for a new leader, which a successor of 0.2.0 would not wait for.
-    if view.has(Feature::StretchedLeases) {
-        stretch_for(view.node_count(), view.settings().node_lease)
-    } else {
-        1
-    }
+    stretch_for(view.node_count(), view.settings().node_lease)
 }
 
 /// How long a node may be silent.

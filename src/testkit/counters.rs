@@ -63,7 +63,7 @@ sometimes! {
     RolledBack: "a deployment was rolled back",
     CanariesPromoted: "healthy canaries were promoted",
     Superseded: "a deployment was cancelled",
-    RolloutAdopted: "the cluster version rose during a rollout",
+    UpgradedMidDeployment: "the cluster version rose during a deployment",
     LeaderChangedMidDeployment: "the leader was lost right after a rollout step",
     StartedFirst: "a ready surge task took over its slot",
     StepRefused: "a stale rollout step was refused",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_base::rand::Rng;
 use quorate_model::{
     Constraint, Invalid, JobKind, JobOptions, JobSpec, Name, NodeFacts, Port, ReschedulePolicy, Resources,
-    RestartCondition, Strategy, Volume, capability,
+    RestartCondition, Strategy, Volume,
     options::{Dependency, MigrateOptions, NodeLossOptions, UpdateOptions},
 };
 use quorate_state::lab;
@@ -32,7 +32,6 @@ pub fn facts(rng: &mut Rng) -> NodeFacts {
     let cpu_millis = pick(rng, &[2000, 4000], 2000);
     let mut facts = lab::facts(Resources { cpu_millis, memory_bytes: 4 << 30 });
     facts.labels.insert("zone".to_owned(), pick(rng, &["a", "b"], "a").to_owned());
-    facts.capabilities = capability::supported();
     facts.reserved = Resources { cpu_millis: 100, memory_bytes: 64 << 20 };
     facts
 }

@@ -41,7 +41,7 @@ mod untouched;
 #[cfg(test)]
 mod fixture;
 
-use quorate_model::{ClusterVersion, Task, Term};
+use quorate_model::{Task, Term};
 use quorate_state::{
     Applied, Command, Envelope, Position, State,
     pb::{DiskPair, operation::Area, volume_operation::Action},
@@ -78,11 +78,6 @@ pub struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Older cluster versions must behave as their releases did, faults included.
-    fn planned_at_newest_version(&self) -> bool {
-        self.planned_on.settings().version == ClusterVersion::NEWEST
-    }
-
     /// Whether the task's volume is being moved to spread the replicas, while another replica serves.
     fn moves_with_data(&self, task: &Task) -> bool {
         let Some(namespace) = self.before.job(task.job).map(|job| job.namespace.as_str()) else {

@@ -12,7 +12,7 @@ mod recovery;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorate_base::rand::Rng;
-use quorate_model::{ClusterVersion, Feature, ImagePull, JobSpec, Name, Task};
+use quorate_model::{ClusterVersion, ImagePull, JobSpec, Name, Task};
 use quorate_orchestrator::{
     silence::{Counts, Policy},
     survival::{self, Inputs, Member, Scope},
@@ -142,7 +142,7 @@ impl Drill<'_> {
 
     fn set_up(&mut self) -> Result<(), Failure> {
         self.world.submit(Command::RaiseVersion { version: ClusterVersion::NEWEST });
-        while !self.world.state().has(Feature::Stacks) {
+        while !self.world.is_upgraded() {
             self.world.advance(SETUP_MS)?;
         }
         self.world.submit(preemption::configure(self.cluster.preempts));

@@ -33,8 +33,8 @@ mod wishes;
 mod workload;
 
 use quorate_base::{rand::Rng, time::Timestamp};
-use quorate_model::{Task, Term};
-use quorate_state::State;
+use quorate_model::{ClusterVersion, Task, Term};
+use quorate_state::{State, lab::Lab};
 
 use crate::{
     counters::{Counters, Sometimes},
@@ -180,7 +180,7 @@ impl World {
             rng,
             profile,
             queue: Queue::default(),
-            state: State::new(),
+            state: Lab::at_version(ClusterVersion::FLOOR).state,
             term: Term(0),
             torn: false,
             pause: None,
@@ -256,7 +256,7 @@ impl World {
                 for agent in &mut self.agents {
                     agent.facts.devices = gpus(self.rng.below(4));
                 }
-                // Tenants need the newest cluster version.
+                // Tenants begin after the upgrade.
                 self.profile.upgrade_ms /= 4;
                 self.at(100, Event::Tenant);
             }
@@ -307,6 +307,11 @@ impl World {
     /// Puts an event `delay` milliseconds ahead.
     fn at(&mut self, delay: u64, event: Event) {
         self.queue.push(self.now + delay, event);
+    }
+
+    /// Whether the cluster version has risen from the floor to the newest.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.state.settings().version == ClusterVersion::NEWEST
     }
 
     fn healed(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Node, NodeCondition, NodeStatus, explain::abbreviate, quantity};
+use quorate_model::{Node, NodeCondition, NodeStatus, explain::abbreviate, quantity};
 use quorate_state::{
     State,
     network::FailingTunnels,
@@ -35,11 +35,8 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) 
     for node in view.nodes() {
         let subject = node_subject(node.name.as_str());
         survey.judge(AlertKind::NodeLost, "", &subject, liveness(view, node, seen.now));
-        // An older leader would take this alert for one whose subject is gone.
-        if view.has(Feature::Incidents) {
-            let verdict = runtime(view, node, seen.runtimes.get(&node.id).copied());
-            survey.judge(AlertKind::RuntimeFailed, "", &subject, verdict);
-        }
+        let verdict = runtime(view, node, seen.runtimes.get(&node.id).copied());
+        survey.judge(AlertKind::RuntimeFailed, "", &subject, verdict);
         let verdict = tunnel(survey, node, &tunnels);
         survey.judge(AlertKind::TunnelFailed, "", &subject, verdict);
         let verdict = node_disk(node, seen.node_disks.get(&node.id).copied());

@@ -1,9 +1,9 @@
 //! Refuses a change that makes a promise which cannot hold even with all machines up, but never a fix for a stack whose
 //! promise is broken anyway.
 
-use quorate_model::{Feature, Job, JobStatus, Name, job::SERVICE_LABEL};
+use quorate_model::{Job, JobStatus, Name};
 use quorate_state::{State, promise};
-use quorate_wire::api::{GapSeverity, SurvivalGap, SurvivalReport, SurvivalVerdict};
+use quorate_wire::api::{SurvivalGap, SurvivalReport, SurvivalVerdict};
 
 use super::{fatal_gaps, recovery};
 use crate::survival::{Inputs, Scope, forecast};
@@ -34,11 +34,6 @@ pub fn judge(before: &State, after: &State, inputs: &Inputs, namespace: &Name, s
     };
     let has_promised = |job: &Job| stored(job).is_some_and(|spec| spec.survives_node_loss());
 
-    let newcomers = members().filter(|job| promise::is_made_by(job) && !has_promised(job));
-    let on_old_agents: Vec<SurvivalGap> = newcomers.filter_map(|job| old_agent(after, job)).collect();
-    if !on_old_agents.is_empty() {
-        return Admission { forecast: expected, introduced: on_old_agents };
-    }
     let is_unchanged = members().all(|job| stored(job) == job.spec());
     if is_unchanged || fatal_gaps(&expected).next().is_none() {
         return Admission { forecast: expected, introduced: Vec::new() };
@@ -59,21 +54,4 @@ pub fn judge(before: &State, after: &State, inputs: &Inputs, namespace: &Name, s
         introduced = fatal_gaps(&forecast(&recovered, &inputs, scope)).filter(is_new).cloned().collect();
     }
     Admission { forecast: expected, introduced }
-}
-
-/// A task on such a node could get no fence, and its successor no place beside its data.
-fn old_agent(view: &State, job: &Job) -> Option<SurvivalGap> {
-    let mut nodes = view.tasks_of(job.id).filter(|task| task.is_live()).filter_map(|task| view.node_of(task));
-    let node = nodes.find(|node| !node.facts.has(Feature::Fences))?;
-    Some(SurvivalGap {
-        kind: "policy".to_owned(),
-        severity: GapSeverity::Fatal.into(),
-        namespace: job.namespace.to_string(),
-        job: job.name.to_string(),
-        service: job.spec()?.labels.get(SERVICE_LABEL).cloned().unwrap_or_else(|| job.name.to_string()),
-        message: format!("it runs on {}, whose agent is too old for survive", node.name),
-        remedy: format!("upgrade {}", node.name),
-        breaks_promise: true,
-        ..SurvivalGap::default()
-    })
 }

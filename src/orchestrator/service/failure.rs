@@ -1,7 +1,7 @@
 //! Decides whether a deployment has failed, and why.
 
 use quorate_base::time::{Timestamp, format_duration};
-use quorate_model::{Feature, Task, TaskState, explain::abbreviate, update::OnFailure};
+use quorate_model::{Task, TaskState, explain::abbreviate, update::OnFailure};
 use quorate_state::pb::{Deployment, DeploymentProgress, DeploymentStatus as Status, SlotAction};
 
 use super::{
@@ -35,8 +35,7 @@ pub(super) fn failure<'a>(
     let was_blocked = deployment.progress.as_ref().is_some_and(|recorded| recorded.blocked);
     // The other deadlines start when the deployment has recorded the end of its wait for a dependency.
     if progress.blocked || was_blocked {
-        // Before cluster version 3, this wait had no deadline.
-        let has_deadline = progress.blocked && was_blocked && context.view.has(Feature::DependencyProgress);
+        let has_deadline = progress.blocked && was_blocked;
         let deadline = context.deadlines_from.saturating_add(context.update.progress_deadline);
         let is_overdue = has_deadline && context.reached(deadline);
         return is_overdue.then(|| Cause::without_task(no_progress(context, &progress.waiting)));

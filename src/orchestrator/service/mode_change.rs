@@ -50,6 +50,6 @@ fn prepare(context: &Context<'_>, task: &Task) -> Option<Verdict> {
     let Context { view, tick, job, spec, .. } = *context;
     let node = view.node_of(task).filter(|node| spec.placement.violated_by(node).is_none())?;
     let successor = Successor { waiting: task, version: job.version, node: node.id };
-    let is_needed = context.is_ready(task) && preparation::applies(view, tick, spec);
+    let is_needed = context.is_ready(task) && preparation::applies(tick, spec);
     is_needed.then(|| preparation::check(view, successor, job.edited_at))
 }

@@ -3,7 +3,7 @@
 //! A node that is down may only be cut off, with its tasks still serving. So a lost task stays wanted until its replacement is
 //! ready, and takes its slot back if its node returns before that (ADR 0033).
 
-use quorate_model::{Feature, Task};
+use quorate_model::Task;
 use quorate_state::{
     fencing,
     pb::{SlotAction, SlotChange},
@@ -47,18 +47,14 @@ pub(super) fn replace(context: &Context<'_>, replica: &Replica<'_>) -> Option<Sl
     if shutdown::awaits_copy(context, replica) {
         return None;
     }
-    Some(start(action(context, replica)))
+    Some(start(action(replica)))
 }
 
 /// The action that gives the slot of a lost task a new primary task.
-pub(super) fn action(context: &Context<'_>, replica: &Replica<'_>) -> SlotAction {
+pub(super) fn action(replica: &Replica<'_>) -> SlotAction {
     // A slot keeps one displaced task, and an earlier one is a better bet than a replacement that never became ready.
     let is_worth_keeping = replica.displaced.is_none() || replica.primary.status.is_ready();
-    if context.view.has(Feature::DisplacedTasks) && is_worth_keeping {
-        SlotAction::Displace
-    } else {
-        SlotAction::Refill
-    }
+    if is_worth_keeping { SlotAction::Displace } else { SlotAction::Refill }
 }
 
 /// Whether a lost primary task is kept even after its replacement is ready, with a surge task standing in for it.

@@ -1,6 +1,6 @@
 //! Counts how far a deployment has come.
 
-use quorate_model::{Feature, Task, TaskState, explain::abbreviate};
+use quorate_model::{Task, TaskState, explain::abbreviate};
 use quorate_state::pb::{DeploymentProgress, SlotAction};
 
 use super::{
@@ -27,9 +27,7 @@ pub(super) fn count(
         progress.blocked = true;
         progress.waiting = format!("waiting for {}", abbreviate(&context.unmet_dependencies));
     } else if let Some(obstacle) = obstacle {
-        // The flag exists since cluster version 3.
-        progress.unplaceable =
-            obstacle.kind == ObstacleKind::Unplaceable && context.view.has(Feature::Refreshes);
+        progress.unplaceable = obstacle.kind == ObstacleKind::Unplaceable;
         progress.waiting = obstacle.reason;
     }
     for replica in replicas {

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use quorate_model::{Feature, JobSpec, JobVersion, Node, NodeId, NodeStatus, TaskState};
+use quorate_model::{JobSpec, JobVersion, Node, NodeId, NodeStatus, TaskState};
 use quorate_state::pb::{DeploymentStatus, SlotAction, SlotChange};
 
 use super::{Context, replica::change};
@@ -81,7 +81,7 @@ fn awaits_node(slot: &SlotTasks<'_>, node: &Node) -> bool {
 /// Whether the job's constraints changed against the node, rather than the node against the constraints.
 fn is_excluded_by_update(context: &Context<'_>, slot: &SlotTasks<'_>, node: &Node) -> bool {
     let Some(deployment) = context.deployment else { return false };
-    if deployment.initial || !context.view.has(Feature::Refreshes) {
+    if deployment.initial {
         return false;
     }
     let suits = |spec: &JobSpec| spec.placement.violated_by(node).is_none();

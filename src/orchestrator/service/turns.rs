@@ -141,7 +141,7 @@ impl Turns<'_> {
         let Context { view, tick, job, .. } = self.context;
         let task = replica.primary;
         let may_serve = task.is_live() && task.is_up() && !view.is_lost(task);
-        may_serve && job.specs.get(&version).is_some_and(|spec| preparation::applies(view, tick, spec))
+        may_serve && job.specs.get(&version).is_some_and(|spec| preparation::applies(tick, spec))
     }
 
     /// How far `node` is with its preparation for a slot's next task.
@@ -187,7 +187,7 @@ fn refusal(view: &State, node: &Node, task: &Task, spec: &JobSpec) -> Option<Str
     if !node.takes_pinned_task(spec.kind.is_global()) {
         return Some("accepts no new tasks".to_owned());
     }
-    if !node.facts.supports(spec.agent_version()) {
+    if !node.facts.can_run(spec) {
         return Some("needs a newer agent".to_owned());
     }
     Neighbors::default().violation(view, task, spec, node).map(|rule| format!("is excluded because {rule}"))

@@ -271,7 +271,7 @@ fn begin_on_down_node(
         turns.wait(format!("task {} is on node {}, which is down", task.id, node.name));
         return None;
     }
-    let action = if overlaps { SlotAction::Surge } else { node_loss::action(context, replica) };
+    let action = if overlaps { SlotAction::Surge } else { node_loss::action(replica) };
     Some(replica.start(action, version))
 }
 

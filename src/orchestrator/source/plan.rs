@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Name, Node, NodeStatus, RuntimeKind, capability, source::interval};
+use quorate_model::{Name, Node, NodeStatus, RuntimeKind, source::interval};
 use quorate_state::{
     Resource as _, State,
     pb::{SourceBegin, SourceEnd, SourceProblem, SourceProgress, SourceRecord},
     source::{MAX_INTERRUPTIONS, down_data_node, is_paused, is_stalled, one_line, running, settings},
 };
-use quorate_wire::api::{SourceOptions, SourceRunState};
+use quorate_wire::api::SourceRunState;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The seconds between the runs of a stalled source.
@@ -204,17 +204,8 @@ impl Planner {
     /// The nodes that could serve the source, best first. The one of the last run has the build cache.
     #[must_use]
     pub fn nodes<'a>(&self, view: &'a State, source: &SourceRecord) -> Vec<&'a Node> {
-        let is_able = |node: &&Node| {
-            node.status == NodeStatus::Ready && node.facts.capabilities.contains(capability::SOURCES)
-        };
-        let is_current = |node: &&Node| node.facts.capabilities.contains(capability::SOURCE_INPUTS);
+        let is_able = |node: &&Node| node.status == NodeStatus::Ready && node.facts.meets_floor();
         let mut nodes: Vec<&Node> = view.nodes().map(|node| &**node).filter(is_able).collect();
-        // An older agent deploys the whole commit without approval. It serves only until the first one is upgraded.
-        if needs_current_agent(source)
-            || (view.has(Feature::SelectiveDeploys) && nodes.iter().any(is_current))
-        {
-            nodes.retain(is_current);
-        }
         let seed = xxh3_64(source.key().as_bytes());
         nodes.sort_by_cached_key(|node| {
             let lacks_engine =
@@ -271,14 +262,6 @@ impl Planner {
         };
         Some((self.basis_since.saturating_add(backoff), begin))
     }
-}
-
-/// Whether it has settings, or the results of runs, that only an agent with [`capability::SOURCE_INPUTS`] knows.
-fn needs_current_agent(source: &SourceRecord) -> bool {
-    let mut keys = source.keys.iter();
-    source.memory.is_some()
-        || source.options.as_ref().is_some_and(|options| *options != SourceOptions::default())
-        || keys.any(|keys| keys.variables.is_some() || keys.given_identities.is_some())
 }
 
 /// The pause before the newest run's commit gets another one.

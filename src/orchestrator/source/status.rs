@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Name, proto::timestamp, source::short_commit};
+use quorate_model::{Name, proto::timestamp, source::short_commit};
 use quorate_state::{
     State,
     pb::{DeploymentStatus, SourceRecord, SourceRunRecord},
@@ -69,7 +69,7 @@ pub fn describe(view: &State, source: &SourceRecord, detail: Detail) -> Source {
         approval: source.approval.clone().filter(|_| state == SourceState::AwaitingApproval),
         webhook_time: time(source.prompted_ms),
         refused_webhook_time: time(source.refused_webhook_ms.max(holder.refused_webhook_ms)),
-        etag: if view.has(Feature::SelectiveDeploys) { source.configured.to_string() } else { String::new() },
+        etag: source.configured.to_string(),
     }
 }
 

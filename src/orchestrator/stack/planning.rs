@@ -118,7 +118,6 @@ pub fn plan(view: &State, request: &Request) -> Result<IntentRecord, Refusal> {
         }
     };
     draft.intent.set_kind(kind);
-    draft.check_agents()?;
     Ok(IntentRecord {
         intent: Some(draft.intent),
         seen: Some(view.applied().index.0),
@@ -188,26 +187,5 @@ impl<'a> Draft<'a> {
         self.delete(IntentAction::DeleteSecret, &deletions.secrets);
         self.delete(IntentAction::DeleteConfig, &deletions.configs);
         self.delete(IntentAction::DeleteNetwork, &deletions.networks);
-    }
-
-    /// An older agent can only stop or restart a whole task, as its spec says. That is still better than no stop at all.
-    fn check_agents(&mut self) -> Result<(), Refusal> {
-        use IntentAction::{Pause, Purge, Restart, Signal, Stop};
-        let has_stop_options = !self.intent.signal.is_empty() || self.intent.grace_ms.is_some();
-        for step in &self.intent.steps {
-            let mut tasks = step.job.into_iter().flat_map(|id| self.view.tasks_of(quorate_model::JobId(id)));
-            let Some(obstacle) = tasks.find_map(|task| self.view.control_obstacle(task)) else { continue };
-            let service = &step.service;
-            let is_partial = !step.containers.is_empty() && matches!(step.action(), Stop | Restart | Signal);
-            if is_partial || step.action() == Pause {
-                return Err(Refusal::WrongState(format!("service {service}: {obstacle}")));
-            }
-            if has_stop_options && matches!(step.action(), Stop | Purge | Restart) {
-                self.intent.warnings.push(format!(
-                    "service {service} stops with its own signal and grace period; {obstacle}"
-                ));
-            }
-        }
-        Ok(())
     }
 }

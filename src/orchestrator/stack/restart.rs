@@ -135,15 +135,11 @@ fn judge(survey: &Survey<'_>, step: &IntentStep, task: &Task) -> Progress {
 }
 
 fn request(survey: &Survey<'_>, step: &IntentStep, task: &Task, run: &Run) -> Progress {
-    let is_capable = survey.view.control_obstacle(task).is_none();
-    if !is_capable && !step.containers.is_empty() {
-        return Progress::Failed("its agent is too old to restart one container");
-    }
     Progress::Record(RestartBaseline {
         restarts: run.restarts,
         started: task.status.state >= TaskState::Running,
         ready: run.is_ready,
-        controlled: is_capable && (!step.containers.is_empty() || survey.intent.grace_ms.is_some()),
+        controlled: !step.containers.is_empty() || survey.intent.grace_ms.is_some(),
         ..Default::default()
     })
 }

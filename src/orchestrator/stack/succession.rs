@@ -169,7 +169,7 @@ impl<'a> Progress<'a> {
     /// How far each node of the job is with a waiter that may follow it there.
     fn preparations(&self, waiter: &Job) -> Vec<Verdict> {
         let view = self.view;
-        let Some(spec) = waiter.spec().filter(|spec| preparation::is_needed(view, spec)) else {
+        let Some(spec) = waiter.spec().filter(|spec| preparation::is_needed(spec)) else {
             return Vec::new();
         };
         let check = |task: &Task| {

@@ -227,9 +227,7 @@ fn is_early(view: &State, wanted: &Wanted, began: Timestamp) -> bool {
 
 /// Records the wanted copies of images, except for those that had failed for a while when the simulation `began`.
 fn copied_images(view: &State, began: Timestamp, now: Timestamp) -> Option<Command> {
-    if !view.keeps_images()
-        || !view.nodes().any(|node| node.status == NodeStatus::Ready && node.facts.prepares())
-    {
+    if !view.nodes().any(|node| node.status == NodeStatus::Ready) {
         return None;
     }
     let mut wanted = image_copies::plan(view, now).wanted;

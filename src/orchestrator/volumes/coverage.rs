@@ -3,7 +3,7 @@
 use std::fmt;
 
 use quorate_model::{
-    Feature, Job, JobSpec, Name, Volume,
+    Job, JobSpec, Name, Volume,
     volume::{Exemption, is_interface, is_system_path},
 };
 use quorate_state::{
@@ -87,9 +87,7 @@ fn of_location(state: &State, job: &Job, spec: &JobSpec, mounted: &Mounted) -> O
         None if is_system_path(location) => return by_design("it is a system path"),
         None => {}
     }
-    let reason = if !state.has(Feature::ProtectedPaths) {
-        "that needs an upgrade of all managers".to_owned()
-    } else if mounts::is_followed(state, spec, mounted) {
+    let reason = if mounts::is_followed(state, spec, mounted) {
         obstacle(state, job, spec, location)?
     } else if spec.kind.is_global() || spec.allows_fresh_volume() || spec.kind.width() > 1 {
         "each node has its own; use a cluster volume, or list a path in scratchPaths".to_owned()

@@ -25,6 +25,9 @@ pub fn excluded(group: &Group<'_>, node: &Node) -> Option<String> {
 /// Why the group's tasks could not run on a node, if its volumes were there.
 #[must_use]
 pub fn obstacle(view: &State, group: &Group<'_>, node: &Node) -> Option<String> {
+    if !node.facts.meets_floor() {
+        return Some("needs a newer agent".to_owned());
+    }
     if let Some(why) = excluded(group, node) {
         return Some(why);
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Job, Node, protection::standby_interval, proto::moment};
+use quorate_model::{Job, Node, protection::standby_interval, proto::moment};
 use quorate_state::{
     State,
     pb::MoveStart,
@@ -42,8 +42,7 @@ fn to_move<'a>(view: &'a State, node: &Node, move_volumes: bool) -> Vec<Group<'a
             |job: &&Job| job.status.wants_tasks() && job.spec().is_some_and(|spec| !spec.kind.is_batch());
         has_standby && group.jobs.iter().any(is_service) && group.immovable(view).is_none()
     };
-    let mut groups =
-        if view.has(Feature::Handovers) { moves::to_drain(view, node.name.as_str()) } else { Vec::new() };
+    let mut groups = moves::to_drain(view, node.name.as_str());
     groups.retain(follows_standby);
     groups
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{capability, protection::max_pause};
+use quorate_model::protection::max_pause;
 use quorate_state::{
     State,
     pb::StandbyReport,
@@ -56,7 +56,7 @@ impl Mirror {
     pub(super) fn new(ends: [(&str, Vec<String>); 2], settings: &MirrorOrder) -> Self {
         let [sender, mut receiver] = ends.map(|(node, volumes)| End {
             node: node.to_owned(),
-            order: MirrorOrder { volumes, ..settings.clone() },
+            order: MirrorOrder { volumes, compact: true, ..settings.clone() },
         });
         receiver.order.receive = true;
         Self { sender, receiver, limit_rate: 0, update: None, pass: None }
@@ -72,19 +72,6 @@ impl Mirror {
     #[must_use]
     pub fn is_first_copy(&self) -> bool {
         !self.sender.order.atomic || self.sender.order.reclaims
-    }
-
-    /// The same mirror, in the best form that the present agents of both nodes know.
-    #[must_use]
-    pub fn for_agents(&self, view: &State) -> Self {
-        let is_compact = self.nodes().into_iter().all(|name| {
-            volume::node(view, name)
-                .is_some_and(|node| node.facts.capabilities.contains(capability::COMPACT_MIRROR))
-        });
-        let mut mirror = self.clone();
-        mirror.sender.order.compact = is_compact;
-        mirror.receiver.order.compact = is_compact;
-        mirror
     }
 
     /// The report on a standby copy, and how long the mirror took if it has succeeded.

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_model::{Feature, NodeId};
+use quorate_model::NodeId;
 use quorate_state::{
     Resource as _, State,
     pb::{DiskPair, volume_operation::Action},
@@ -87,9 +87,6 @@ pub struct Runner {
 impl Runner {
     /// The orders that are due by the clock: moves for drains, and the steps of standby copies.
     pub fn plan_copies(&mut self, view: &State, at: Moment, confirmed: Confirmations<'_>) -> Vec<Order> {
-        if !view.has(Feature::VolumeCopies) {
-            return Vec::new();
-        }
         let drains = drain::starts(view, at.now).into_iter().map(|start| Order {
             key: format!("drain {}/{}", start.namespace, start.name),
             work: Work::Propose(Proposal::of(Action::StartMove(start))),

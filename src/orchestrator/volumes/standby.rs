@@ -18,7 +18,7 @@ pub mod warnings;
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, options::StandbyOptions, protection::standby_interval};
+use quorate_model::{options::StandbyOptions, protection::standby_interval};
 use quorate_state::{
     State,
     pb::{FenceSync, StandbyKeep, StandbyRelease, volume_operation::Action},
@@ -123,10 +123,6 @@ impl<'a, 'b> Protected<'a, 'b> {
         }
         if let Some(step) = self.hand_over(at) {
             return step;
-        }
-        let home = group.node().and_then(|home| volume::node(view, home));
-        if home.is_some_and(|node| !node.facts.has(Feature::VolumeCopies)) {
-            return Next::Blocked(Blocker::OldAgent);
         }
         if let Some(promotion) = self.undo_emptying(at) {
             return promotion;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{Feature, Job, JobKind, JobSpec, Node, NodeStatus, Slot, Task, TaskState};
+use quorate_model::{Job, JobKind, JobSpec, Node, NodeStatus, Slot, Task, TaskState};
 use quorate_state::{Command, State};
 
 use super::{Invariant, Step, Verdict, ensure};
@@ -21,11 +21,11 @@ const PLAN_AGE_MS: u64 = 100;
 fn check(step: &Step<'_>) -> Verdict {
     let command = &step.envelope.command;
     let observation = matches!(command, Command::ReportStatuses { .. } | Command::SetNodeStatus { .. });
-    if observation || !step.before.has(Feature::Deployments) {
+    if observation {
         return Ok(());
     }
     for job in step.before.jobs().filter(|job| job.status.wants_tasks()) {
-        // A plan made just before the job was started again, or before the cluster version rose.
+        // A plan made just before the job was started again.
         let edited = step.journal.last_edit.get(&job.id).copied().max(step.journal.last_maintenance);
         let crossed = matches!(command, Command::SetDesired { .. })
             && edited.is_some_and(|at| at + PLAN_AGE_MS >= step.now_ms);
@@ -80,7 +80,7 @@ fn ready<'a>(state: &'a State, job: &Job) -> BTreeMap<Slot, (&'a Task, &'a Node)
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{ClusterVersion, JobId, NodeId, TaskId};
+    use quorate_model::{JobId, NodeId, TaskId};
     use quorate_state::lab;
 
     use super::*;
@@ -90,7 +90,6 @@ mod tests {
     fn trips_on_a_stop_beyond_the_budget() {
         for (order, stopped, holds) in [("", 1, true), ("", 2, false), ("start-first", 1, false)] {
             let mut case = Case::running();
-            case.lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
             case.create(JobId(0), 1, 1);
             case.start(TaskId(1), NodeId(1));
             let mut spec = lab::with_image(service(2), "app:2");

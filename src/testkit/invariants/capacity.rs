@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Feature, Resources};
+use quorate_model::Resources;
 
 use super::{Invariant, Step, Verdict, ensure};
 
@@ -24,9 +24,7 @@ fn check(step: &Step<'_>) -> Verdict {
                 ensure(ports.insert(port), || format!("port {} of {} is taken twice", port.0, node.name))?;
             }
             // A later version may have raised the limit.
-            if state.has(Feature::Deployments)
-                && state.job(task.job).is_some_and(|job| job.version != task.version)
-            {
+            if state.job(task.job).is_some_and(|job| job.version != task.version) {
                 continue;
             }
             let (count, max) = copies.entry((task.job, task.version)).or_default();

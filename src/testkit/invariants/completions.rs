@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn trips_on_an_index_that_counts_twice() {
-        let mut case = Case::upgraded();
+        let mut case = Case::new();
         let mut spec = lab::spec("shards", JobKind::Batch { completions: 2, parallelism: 2 }).unwrap();
         spec.job_options.indexed = true;
         let job = case.lab.job(spec).unwrap();

@@ -131,13 +131,25 @@ fn batch(state: &State, job: &Job) -> Verdict {
 #[cfg(test)]
 mod tests {
     use quorate_model::{JobId, TaskId};
-    use quorate_state::lab;
+    use quorate_state::{Builder, Record, lab};
 
     use super::*;
     use crate::invariants::fixture::{Case, service as service_spec};
 
+    /// The verdict on the tasks alone, without the deployments that no reconciler has finished.
     fn verdict(case: &Case) -> String {
-        case.scene(INVARIANT.at_rest).err().unwrap_or_default()
+        let mut builder = Builder::default();
+        for record in case.lab.state.records().filter(|record| !matches!(record, Record::Resource(_))) {
+            builder.push(record).unwrap();
+        }
+        let state = &builder.finish().unwrap();
+        let Case { agents, journal, leader, now_ms, .. } = case;
+        check(&Scene { state, agents, journal, leader: *leader, now_ms: *now_ms }).err().unwrap_or_default()
+    }
+
+    #[test]
+    fn trips_on_a_deployment_that_nothing_holds_up() {
+        assert!(Case::running().scene(INVARIANT.at_rest).unwrap_err().contains("nothing holds up"));
     }
 
     #[test]

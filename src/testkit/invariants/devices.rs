@@ -68,7 +68,7 @@ mod tests {
 
     /// Task 0 runs with device 0, and task 1 is pending.
     fn case() -> Case {
-        let mut case = Case::upgraded();
+        let mut case = Case::new();
         let job = case.lab.job(with_gpus(service(2), 1)).unwrap();
         case.create(job, 0, 2);
         case.start(TaskId(0), NodeId(0));

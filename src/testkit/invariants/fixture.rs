@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use quorate_base::rand::Rng;
-use quorate_model::{
-    Job, JobId, JobKind, JobSpec, NodeId, Resources, Slot, Task, TaskId, TaskState, Term, capability,
-};
+use quorate_model::{Job, JobId, JobKind, JobSpec, NodeId, Resources, Slot, Task, TaskId, TaskState, Term};
 use quorate_state::{
     Actor, Applied, Builder, Command, Envelope, NewTasks, Record, State,
     lab::{self, Lab},
@@ -62,19 +60,9 @@ pub(super) fn service(replicas: u32) -> JobSpec {
 }
 
 impl Case {
-    /// Two machines that are healthy since the start; a minute has passed.
-    pub(super) fn new() -> Self {
-        Self::of(Lab::new())
-    }
-
-    /// The same at the newest cluster version, with two devices per machine.
-    pub(super) fn upgraded() -> Self {
-        Self::of(Lab::newest())
-    }
-
-    /// An upgraded cluster in which task 0 of a service runs on node 0, and task 1 of `spec` is pending.
+    /// A cluster in which task 0 of a service runs on node 0, and task 1 of `spec` is pending.
     pub(super) fn with_pending(spec: JobSpec) -> Self {
-        let mut case = Self::upgraded();
+        let mut case = Self::new();
         for spec in [service(1), spec] {
             let job = case.lab.job(spec).unwrap();
             case.create(job, 0, 1);
@@ -83,15 +71,16 @@ impl Case {
         case
     }
 
-    fn of(mut lab: Lab) -> Self {
+    /// Two machines with two devices each, which are healthy since the start; a minute has passed.
+    pub(super) fn new() -> Self {
+        let mut lab = Lab::new();
         let mut rng = Rng::seeded(1);
         let mut agents: Vec<Agent> = (0..2).map(|index| Agent::new(index, &mut rng)).collect();
         for agent in &mut agents {
             agent.up = true;
             let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
-            facts.capabilities = capability::supported();
             facts.devices = gpus(2);
-            let facts = Arc::new(facts.limited_to(lab.state.settings().version));
+            let facts = Arc::new(facts);
             let name = agent.name.clone();
             let agent = agent.identity();
             lab.done(Command::RegisterNode { name, agent, facts }).unwrap();
@@ -108,9 +97,9 @@ impl Case {
         case
     }
 
-    /// An upgraded cluster in which task 0 of `spec` has served on node 0 since the start, as the journal knows.
+    /// A cluster in which task 0 of `spec` has served on node 0 since the start, as the journal knows.
     pub(super) fn serving(spec: JobSpec) -> Self {
-        let mut case = Self::upgraded();
+        let mut case = Self::new();
         let now_ms = std::mem::take(&mut case.now_ms);
         case.observe(Command::ApplyJob { spec: Arc::new(spec), expect: None });
         case.create(JobId(0), 0, 1);

@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn trips_on_an_unwanted_stop_and_on_one_that_is_missing_or_unfinished() {
-        let mut case = Case::upgraded();
+        let mut case = Case::new();
         let mut spec = service(1);
         spec.job_options.stack = "shop".to_owned();
         let job = case.lab.job(spec).unwrap();

@@ -17,9 +17,6 @@ pub(super) const INVARIANT: Invariant = Invariant {
 };
 
 fn check(step: &Step<'_>) -> Verdict {
-    if !step.planned_at_newest_version() {
-        return Ok(());
-    }
     for task in step
         .changed_tasks()
         .filter(|task| task.is_live() && matches!(task.tracking.role, SlotRole::Primary | SlotRole::Surge))

@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn trips_on_a_stuck_run_once_its_schedule_is_corrected() {
-        let mut case = Case::upgraded();
+        let mut case = Case::new();
         let schedule = |image| lab::with_image(periodic(5, "forbid").unwrap(), image);
         case.lab.job(schedule("app:missing")).unwrap();
         let dispatch =

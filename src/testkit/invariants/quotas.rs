@@ -102,7 +102,7 @@ mod tests {
     }
 
     fn verdict(modify: impl FnOnce(&mut StepParts)) -> Verdict {
-        let mut case = Case::upgraded();
+        let mut case = Case::new();
         case.lab.done(limit(3)).unwrap();
         case.step(Command::ApplyJob { spec: service(3).into(), expect: None }, INVARIANT.step, modify)
     }

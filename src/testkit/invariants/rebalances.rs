@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn trips_on_a_rebalance_at_rest() {
-        let mut case = Case::upgraded();
+        let mut case = Case::new();
         let job = case.lab.job(service(1)).unwrap();
         assert_eq!(case.scene(INVARIANT.at_rest), Ok(()));
         case.lab.done(Kind::Rebalance(RebalanceControl { jobs: vec![job.0], cancel: false }).into()).unwrap();

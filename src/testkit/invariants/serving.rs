@@ -29,7 +29,7 @@ fn check(step: &Step<'_>) -> Verdict {
     // An agent that reports an end or a new identity states a fact, and a user gives an order.
     let reported =
         matches!(step.envelope.command, Command::ReportStatuses { .. } | Command::RegisterNode { .. });
-    if reported || step.envelope.request.is_some() || !step.planned_at_newest_version() {
+    if reported || step.envelope.request.is_some() {
         return Ok(());
     }
     for new in step.changed_tasks().filter(|task| !task.is_live()) {

@@ -101,7 +101,7 @@ mod tests {
 
     /// A schedule with ticks at 5 s, 10 s and so on. It is now 12 s.
     fn case() -> Case {
-        let mut case = Case::upgraded();
+        let mut case = Case::new();
         case.lab.now = Timestamp::from_millis(START.as_millis() + 1_000);
         case.lab.job(periodic(5, "").unwrap()).unwrap();
         case.lab.pass(Duration::from_secs(11));

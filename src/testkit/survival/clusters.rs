@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_base::rand::Rng;
 use quorate_model::{
     Constraint, ImagePull, Invalid, JobKind, JobSpec, Mount, Name, NodeFacts, Port, Resources,
-    RestartCondition, Strategy, Volume, VolumeOptions, capability,
+    RestartCondition, Strategy, Volume, VolumeOptions,
     options::{Dependency, MountOptions, StandbyOptions},
 };
 use quorate_state::lab;
@@ -74,9 +74,6 @@ impl Cluster {
 fn node(rng: &mut Rng, index: usize, zones: &[&str], is_tight: bool) -> NodeFacts {
     let cpu_millis = if is_tight { pick(rng, &[1_000, 1_500, 2_000], 1_000) } else { 16_000 };
     let mut facts = lab::facts(Resources { cpu_millis, memory_bytes: 4 << 30 });
-    facts.capabilities = capability::supported();
-    facts.capabilities.insert(capability::RETURNS.to_owned());
-    facts.capabilities.insert(capability::PREPARATION.to_owned());
     if let Some(zone) = zones.iter().cycle().nth(index) {
         facts.labels.insert("zone".to_owned(), (*zone).to_owned());
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Feature, Job, JobKind, JobSpec, Name, secret::DataKind};
+use quorate_model::{Job, JobKind, JobSpec, Name, secret::DataKind};
 use quorate_state::{
     Command,
     pb::{
@@ -47,7 +47,7 @@ impl World {
 
     /// The next commands that install the application. Each stage needs the one before.
     fn missing_setup(&mut self) -> Vec<Command> {
-        if !self.state.has(Feature::Deployments) {
+        if !self.is_upgraded() {
             return Vec::new();
         }
         if self.state.keyring().is_none() {

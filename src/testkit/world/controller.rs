@@ -200,7 +200,10 @@ impl World {
         let view = self.view(term);
         let Silence { overdue, suspected } = self.silence(term, &view);
         let clock = self.leader_clock(term);
+        // Only a scripted world has images.
+        let has_images = self.is_scripted;
         let Some(leader) = self.leader_of(term) else { return };
+        leader.passes.assume_prepared(!has_images);
         leader.passes.suspect(&suspected);
         leader.suspects = !suspected.is_empty();
         let Outcome { mut commands, wake_at, .. } = leader.passes.pass(&view, clock, &overdue);

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, JobId, TaskId, Term};
+use quorate_model::{JobId, TaskId, Term};
 use quorate_orchestrator::volumes::{
     Moment,
     mirror::{Ending, Mirror, interrupted},
@@ -90,8 +90,7 @@ impl World {
     pub(super) fn plan_copies(&mut self) {
         self.at(PLAN_MS, Event::Copies);
         self.record_writes();
-        let leader =
-            self.leader().filter(|leader| !self.is_paused(leader.term) && self.state.has(Feature::Handovers));
+        let leader = self.leader().filter(|leader| !self.is_paused(leader.term));
         let Some((term, since)) = leader.map(|leader| (leader.term, leader.since)) else { return };
         let view = self.state.clone();
         for agent in 0..self.agents.len() {

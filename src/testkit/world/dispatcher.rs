@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_model::{NodeFacts, NodeId, NodeStatus, SlotRole, TaskId, TaskState, Term};
+use quorate_model::{NodeId, NodeStatus, SlotRole, TaskId, TaskState, Term};
 use quorate_state::{Applied, Command, Receipt, Report, State};
 
 use super::{
@@ -77,7 +77,7 @@ impl World {
         let known = view.node_named(&self.agents[agent].name).filter(|node| {
             node.status == NodeStatus::Ready
                 && node.agent == self.agents[agent].identity()
-                && node.facts == self.facts(agent, &view)
+                && node.facts == self.agents[agent].facts
         });
         match known.map(|node| node.id) {
             Some(node) => self.welcome(term, agent, node),
@@ -85,16 +85,11 @@ impl World {
         }
     }
 
-    fn facts(&self, agent: usize, view: &State) -> NodeFacts {
-        self.agents[agent].facts.clone().limited_to(view.settings().version)
-    }
-
     fn register(&mut self, term: Term, agent: usize, conn: u64) {
-        let view = self.view(term);
         let command = Command::RegisterNode {
             name: self.agents[agent].name.clone(),
             agent: self.agents[agent].identity(),
-            facts: Arc::new(self.facts(agent, &view)),
+            facts: Arc::new(self.agents[agent].facts.clone()),
         };
         if let Some(link) = self.link_of(term, agent) {
             link.registering = true;
@@ -132,11 +127,6 @@ impl World {
 
     fn take_reports(&mut self, term: Term, agent: usize, reports: Vec<Report>) {
         let Some(node) = self.link_of(term, agent).and_then(|l| l.node) else { return };
-        let version = self.view(term).settings().version;
-        let reports: Vec<_> = reports
-            .into_iter()
-            .map(|r| Report { task: r.task, status: r.status.limited_to(version) })
-            .collect();
         let marks = reports.iter().map(|r| (r.task, r.status.seq)).collect();
         let delay = self.rng.between(2, 30);
         self.propose(
@@ -186,8 +176,7 @@ impl World {
             self.send_set(term, agent, node, &view);
             // Marked down while its session lives: a lease that ran out before the agent came back.
             let down = record.status == NodeStatus::Down;
-            let upgraded = record.facts.capabilities != self.facts(agent, &view).capabilities;
-            if (down || upgraded) && self.link_of(term, agent).is_some_and(|l| !l.registering) {
+            if down && self.link_of(term, agent).is_some_and(|l| !l.registering) {
                 self.register(term, agent, conn);
             }
         }

@@ -3,9 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_base::rand::Rng;
-use quorate_model::{
-    Constraint, Feature, Invalid, JobKind, JobSpec, Name, SlotRole, Task, options::UpdateOptions,
-};
+use quorate_model::{Constraint, Invalid, JobKind, JobSpec, Name, SlotRole, Task, options::UpdateOptions};
 use quorate_state::{
     Command, State, lab,
     pb::{self, rollout_operation::Kind},
@@ -41,7 +39,7 @@ impl World {
         }
         let pause = self.rng.between(1_500, 3_500);
         self.at(pause, Event::Drainer);
-        if !self.state.has(Feature::Deployments) {
+        if !self.is_upgraded() {
             return;
         }
         for name in SERVICES {

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_model::{
-    ClusterVersion, Feature, Invalid, JobKind, JobSpec, Mount, Name, Resources, TaskId, Volume,
-    VolumeOptions, capability, options::StandbyOptions,
+    ClusterVersion, Invalid, JobKind, JobSpec, Mount, Name, Resources, TaskId, Volume, VolumeOptions,
+    options::StandbyOptions,
 };
 use quorate_state::{
     Command, lab,
@@ -35,9 +35,7 @@ struct History {
 
 impl World {
     pub(super) fn for_fencing(seed: u64, has_transcript: bool) -> Self {
-        let mut facts = lab::facts(Resources { cpu_millis: 16_000, memory_bytes: 16 << 30 });
-        facts.capabilities = capability::supported();
-        facts.capabilities.insert(capability::RETURNS.to_owned());
+        let facts = lab::facts(Resources { cpu_millis: 16_000, memory_bytes: 16 << 30 });
         let world = Self::scripted(seed, &vec![facts; NODES], &VOTERS.map(str::to_owned), has_transcript);
         Self { workload: Workload::Fencing, ..world }
     }
@@ -47,9 +45,9 @@ impl World {
         self.advance(3_000)?;
         self.submit(Command::RaiseVersion { version: ClusterVersion::NEWEST });
         self.advance(3_000)?;
-        // The request can be lost several times, and an older cluster version refuses these jobs.
+        // The request can be lost several times.
         for _ in 0..RAISE_SECONDS {
-            if self.state.has(Feature::Fences) {
+            if self.is_upgraded() {
                 break;
             }
             self.advance(1_000)?;

@@ -35,7 +35,7 @@ impl World {
         let view = self.state.clone();
         let mut operation = ImageOperation::default();
         self.prepare_nodes(term, &view, &mut operation);
-        if view.keeps_images() && self.images.kept_at != Some(self.changes) {
+        if self.images.kept_at != Some(self.changes) {
             self.keep_images(term, &view, &mut operation);
         }
         if operation != ImageOperation::default() {

@@ -7,8 +7,8 @@ use std::{
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Feature, JobId, NodeId, NodeStatus, Slot, TaskId, TaskState, TaskStatus, Term,
-    fencing::{InstanceLease, Witness, instance_lease, lapse_grace, promised_span, prompt_grace},
+    JobId, NodeId, NodeStatus, Slot, TaskId, TaskState, TaskStatus, Term,
+    fencing::{InstanceLease, Witness, instance_lease, promised_span, prompt_grace},
     recorded::tasks::LEASE_LAPSED,
 };
 use quorate_orchestrator::volumes::standby::confirmations::LastConfirmed;
@@ -174,14 +174,11 @@ impl World {
             let knows_fence = self.state.is_fenced(task) || (is_informed && self.state.needs_lease(task));
             let Some(spec) = self.state.spec_of(task).filter(|_| knows_fence) else { continue };
             let periods = spec.containers.values().map(|container| container.stop.grace);
-            let is_prompt =
-                self.state.node_of(task).is_some_and(|node| node.facts.has(Feature::PromptFences));
-            let grace_of = if is_prompt { prompt_grace } else { lapse_grace };
             let is_brief = task.control().has_brief_fence();
             machine.tasks.entry(task.id).or_insert(Instance {
                 lease: InstanceLease { granted: machine.granted, is_brief, ..InstanceLease::default() },
                 slot: (task.job, task.slot),
-                grace: grace_of(periods, task.control().is_fenced()),
+                grace: prompt_grace(periods, task.control().is_fenced()),
             });
         }
     }

@@ -1,6 +1,6 @@
 //! Counts what a run has reached.
 
-use quorate_model::{Feature, Job, JobStatus, Node, NodeStatus, SlotRole, Task, TaskState};
+use quorate_model::{Job, JobStatus, Node, NodeStatus, SlotRole, Task, TaskState};
 use quorate_state::{
     Applied, Change, Command, Envelope, Object, Receipt, Rejection, Resource, State,
     pb::{Deployment, DeploymentStatus},
@@ -37,10 +37,15 @@ impl World {
                 Object::Node(node) => self.observe_node(before, node),
                 Object::Task(task) => self.observe_task(before, event.change, task),
                 Object::Resource(stored) => {
-                    self.counters.record_if(!before.has(Feature::Deployments), Sometimes::RolloutAdopted);
                     stored.downcast().into_iter().for_each(|new| self.observe_deployment(before, new));
                 }
-                Object::Manager(_) | Object::Settings(_) => {}
+                Object::Settings(settings) => {
+                    let is_deploying = |job| before.deployment(job).is_some_and(|one| one.in_progress());
+                    let has_risen = settings.version > before.settings().version;
+                    let is_reached = has_risen && before.jobs().map(AsRef::as_ref).any(is_deploying);
+                    self.counters.record_if(is_reached, Sometimes::UpgradedMidDeployment);
+                }
+                Object::Manager(_) => {}
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{ClusterVersion, Feature, JobSpec, Name};
+use quorate_model::{ClusterVersion, JobSpec, Name};
 use quorate_state::{
     Command,
     pb::{self, DeploymentStatus, RolloutVerb, rollout_operation::Kind},
@@ -20,7 +20,7 @@ impl World {
     pub(super) fn operator_acts(&mut self) {
         let pause = if self.healed() { ROUND_MS } else { self.rng.between(200, 3_000) };
         self.at(pause, Event::Operator);
-        if !self.state.has(Feature::Deployments) {
+        if !self.is_upgraded() {
             if self.now >= self.profile.upgrade_ms {
                 self.request(Name::first(), Command::RaiseVersion { version: ClusterVersion::NEWEST });
             }

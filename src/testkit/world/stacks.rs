@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Feature, JobKind, Name, control::KILL, options::Dependency};
+use quorate_model::{JobKind, Name, control::KILL, options::Dependency};
 use quorate_orchestrator::stack::{self, Deletions, Request, Verb};
 use quorate_state::{
     Command, State, lab,
@@ -27,7 +27,7 @@ impl World {
         // A short pause makes the next request meet this one in flight.
         let pause = pick(&mut self.rng, &[60, 300, 900, 4_000, 9_000], 900);
         self.at(pause, Event::StackUser);
-        if !self.state.has(Feature::Stacks) {
+        if !self.is_upgraded() {
             return;
         }
         let is_whole = self.state.stack_services(&Name::default_namespace(), STACK).count() == SERVICES.len();

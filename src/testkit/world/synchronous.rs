@@ -13,8 +13,8 @@ mod writes;
 use std::sync::Arc;
 
 use quorate_model::{
-    ClusterVersion, Feature, Invalid, JobKind, JobSpec, Mount, Name, Resources, Volume, VolumeOptions,
-    capability, options::StandbyOptions,
+    ClusterVersion, Invalid, JobKind, JobSpec, Mount, Name, Resources, Volume, VolumeOptions,
+    options::StandbyOptions,
 };
 use quorate_state::{
     Command, State, lab,
@@ -52,9 +52,7 @@ pub(super) struct Simulation {
 
 impl World {
     pub(super) fn for_synchronous(seed: u64, mutant: Option<Mutant>, has_transcript: bool) -> Self {
-        let mut facts = lab::facts(Resources { cpu_millis: 16_000, memory_bytes: 16 << 30 });
-        facts.capabilities = capability::supported();
-        facts.capabilities.insert(capability::RETURNS.to_owned());
+        let facts = lab::facts(Resources { cpu_millis: 16_000, memory_bytes: 16 << 30 });
         // In half of the seeds, the managers fail with the nodes.
         let prefix = if seed.is_multiple_of(2) { 'n' } else { 'm' };
         let voters: Vec<String> = (0..NODES).map(|index| format!("{prefix}{index}")).collect();
@@ -88,7 +86,7 @@ impl World {
     fn set_up_cluster(&mut self) -> Result<(), Failure> {
         self.set_up(|state| state.nodes().count() == NODES)?;
         self.submit(Command::RaiseVersion { version: ClusterVersion::NEWEST });
-        self.set_up(|state| state.has(Feature::SynchronousCopies))?;
+        self.set_up(|state| state.settings().version == ClusterVersion::NEWEST)?;
 
         let view = self.state.clone();
         let mut settings = view.network_settings().clone();

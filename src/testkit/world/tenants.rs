@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_base::rand::Rng;
-use quorate_model::{Feature, Name};
+use quorate_model::Name;
 use quorate_state::{
     Command,
     pb::{self, batch_operation, quota_operation, rollout_operation::Kind},
@@ -25,7 +25,7 @@ impl World {
         self.at(delay, Event::Tenant);
         if self.healed() {
             self.pause_schedules();
-        } else if self.state.has(Feature::Deployments) {
+        } else if self.is_upgraded() {
             let name = pick(&mut self.rng, &tenant_jobs::NAMES, PERIODIC);
             let command =
                 if self.rng.chance(0.25) { Some(policy(&mut self.rng)) } else { self.tenant_command(name) };

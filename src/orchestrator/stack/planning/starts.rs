@@ -58,7 +58,7 @@ impl<'a> Draft<'a> {
                     self.intent.steps.push(step);
                 }
                 if !gets_only_new_tasks {
-                    self.intent.steps.push(self.restart_step(&target, stage));
+                    self.intent.steps.push(target.step_for_each_service(IntentAction::Restart, stage));
                 }
                 self.report(&target, true);
             }
@@ -145,17 +145,6 @@ impl<'a> Draft<'a> {
         let before_pruning = self.intent.steps.len();
         self.delete_all_but_volumes(deletions);
         self.intent.whole_stack = self.intent.steps.len() > before_pruning;
-    }
-
-    /// An older agent can still restart all services of a job together.
-    fn restart_step(&self, target: &Target<'_>, stage: u32) -> IntentStep {
-        let has_old_agent =
-            self.view.tasks_of(target.job.id).any(|task| self.view.control_obstacle(task).is_some());
-        if has_old_agent {
-            target.step(IntentAction::Restart, stage)
-        } else {
-            target.step_for_each_service(IntentAction::Restart, stage)
-        }
     }
 
     fn start_step(&mut self, target: &Target<'_>) -> IntentStep {

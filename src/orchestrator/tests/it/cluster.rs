@@ -14,10 +14,13 @@ use quorate_state::{
 /// More passes than this indicate a loop.
 const MAX_PASSES: usize = 200;
 
+#[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) lab: Lab,
     pub(crate) overdue: Vec<NodeId>,
     pub(crate) nodes: Vec<NodeId>,
+    /// Whether the test carries out preparations. Otherwise, passes assume that they succeed.
+    pub(crate) prepares: bool,
 }
 
 /// A service called `web`, image `app:1`, 0.1 CPU.
@@ -32,25 +35,29 @@ pub(crate) fn batch(completions: u32, parallelism: u32) -> JobSpec {
 impl Cluster {
     /// A cluster of equal nodes with one CPU each.
     pub(crate) fn new(nodes: u32) -> Self {
-        Self::on(Lab::newest(), nodes)
+        Self::on(Lab::new(), nodes)
     }
 
     /// Like [`Self::new`], at the cluster version of `lab`.
     pub(crate) fn on(lab: Lab, nodes: u32) -> Self {
-        let mut cluster = Self { lab, overdue: Vec::new(), nodes: Vec::new() };
+        let mut cluster = Self { lab, overdue: Vec::new(), nodes: Vec::new(), prepares: false };
         (0..nodes).for_each(|_| cluster.join());
         cluster
     }
 
     pub(crate) fn join(&mut self) {
+        self.join_with("x86_64");
+    }
+
+    /// The node's replaced data stays a kept copy, until a test turns on its reuse with `standby::boot`.
+    fn join_with(&mut self, arch: &str) {
         let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
-        facts.capabilities = quorate_model::capability::supported();
-        facts.capabilities.insert(quorate_model::capability::CONTROL.to_owned());
-        let facts = facts.limited_to(self.lab.state.settings().version);
+        facts.arch = arch.to_owned();
+        facts.capabilities.remove("returns");
         self.nodes.push(self.lab.node_with(self.nodes.len() as u32, facts).unwrap());
     }
 
-    /// Like [`Self::new`], with agents that prepare for tasks and keep images.
+    /// Like [`Self::new`], for a test that carries out preparations.
     pub(crate) fn preparing(nodes: u32) -> Self {
         let mut cluster = Self::new(0);
         (0..nodes).for_each(|_| cluster.join_preparing("x86_64"));
@@ -58,19 +65,8 @@ impl Cluster {
     }
 
     pub(crate) fn join_preparing(&mut self, arch: &str) {
-        let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
-        facts.arch = arch.to_owned();
-        facts.capabilities = quorate_model::capability::supported();
-        facts.capabilities.insert(quorate_model::capability::PREPARATION.to_owned());
-        self.nodes.push(self.lab.node_with(self.nodes.len() as u32, facts).unwrap());
-    }
-
-    /// Like [`Self::with`], at cluster version 1.
-    pub(crate) fn v1_with(nodes: u32, spec: JobSpec) -> (Self, JobId) {
-        let mut cluster = Self::on(Lab::new(), nodes);
-        let job = cluster.submit(spec);
-        cluster.converge();
-        (cluster, job)
+        self.prepares = true;
+        self.join_with(arch);
     }
 
     /// A cluster with a job that has settled and runs.
@@ -82,7 +78,8 @@ impl Cluster {
     }
 
     pub(crate) fn ask(&self, reconciler: &dyn Reconciler) -> Outcome {
-        reconciler.reconcile(&self.lab.state, &Tick { overdue: &self.overdue, ..Tick::full(self.lab.now) })
+        let tick = Tick { overdue: &self.overdue, is_simulated: !self.prepares, ..Tick::full(self.lab.now) };
+        reconciler.reconcile(&self.lab.state, &tick)
     }
 
     /// What the reconciler of that name asks for.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{NodeCondition, NodeFacts, NodeId, TaskState, TaskStatus, capability};
+use quorate_model::{NodeCondition, NodeFacts, NodeId, TaskState, TaskStatus};
 use quorate_state::{
     Command,
     volume::{VolumeTransfer, VolumeTransferPhase},
@@ -20,7 +20,6 @@ use crate::{
 pub(crate) fn lose_runtime(s: &mut Scenario) {
     report_facts(s, |facts| {
         facts.runtimes.clear();
-        facts.capabilities.insert(capability::ENGINE_OUTAGE.to_owned());
         facts.conditions.insert(NodeCondition::RuntimeUnavailable, "it does not respond".to_owned());
     });
 }

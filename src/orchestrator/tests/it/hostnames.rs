@@ -52,13 +52,12 @@ fn register(s: &mut Scenario, version: ClusterVersion) {
 
 /// A database that has run twice at cluster version 4, in a cluster whose managers were upgraded since.
 fn upgraded(has_overlay: bool) -> Scenario {
-    let mut lab = Lab::new();
-    lab.done(Command::RaiseVersion { version: ClusterVersion::V4 }).unwrap();
-    let mut cluster = Cluster::on(lab, 0);
+    let mut cluster = Cluster::on(Lab::at_version(ClusterVersion::V4), 0);
     // Only a job that is created after the overlay joins it.
     let job = cluster.submit(named("idle", service(0)));
     let mut s = Scenario { cluster, job, passes: Default::default(), fewest: 0, broken_copy: None };
-    register(&mut s, ClusterVersion::V4);
+    // The scheduler needs these capabilities. They have no effect at cluster version 4.
+    register(&mut s, ClusterVersion::V5);
     if has_overlay {
         let mut settings = state(&s).network_settings().clone();
         settings.mode = "overlay".into();
@@ -70,6 +69,7 @@ fn upgraded(has_overlay: bool) -> Scenario {
     s.wait(20);
     s.run(apply(database(1, 1)), 20);
     obey(&mut s);
+    register(&mut s, ClusterVersion::V4);
     s.run(Command::RaiseVersion { version: ClusterVersion::V5 }, 0);
     s
 }
@@ -140,6 +140,9 @@ fn without_an_overlay_the_earlier_name_is_the_id_of_the_container() {
 fn the_name_that_an_older_agent_gave_last_is_passed_on() {
     let mut s = upgraded(true);
     down_and_up(&mut s);
+    // A leader of 0.5.0 has placed it.
+    let placements = vec![(s.cluster.live(s.job)[&0].id, NodeId(0))];
+    s.run(Command::AssignTasks { placements }, 20);
     assert_eq!(names(&s), [""]);
     let name = format!("web-{}", s.ids()[0]);
     register(&mut s, ClusterVersion::V5);

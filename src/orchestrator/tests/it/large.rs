@@ -6,8 +6,9 @@ use quorate_state::lab::{self, Lab};
 
 /// A service of 6,000 assigned tasks on three nodes.
 fn assigned() -> (Lab, Passes, JobId, Vec<TaskId>) {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     let mut passes = Passes::default();
+    passes.assume_prepared(true);
     for number in 0..3 {
         let facts = lab::facts(Resources { cpu_millis: 1_000_000, memory_bytes: 8 << 40 });
         lab.node_with(number, NodeFacts { max_tasks: 0, ..facts }).unwrap();

@@ -8,7 +8,7 @@ use quorate_model::{
 use quorate_orchestrator::{DrainStep, drain_report};
 use quorate_state::{
     Command,
-    lab::{self, Lab, with_image},
+    lab::{self, with_image},
     pb::{self, rollout_operation::Kind},
 };
 
@@ -99,7 +99,6 @@ fn only_the_tasks_that_break_a_rule_move() {
 #[test]
 fn a_role_constraint_follows_the_managers() {
     let spec = constrained(service(1), "node.role == worker");
-    assert!(Lab::new().job(spec.clone()).unwrap_err().to_string().contains("cluster version 2"));
     let mut s = Scenario::new(2, spec);
     let manager = Manager {
         id: RaftId(1),

@@ -1,6 +1,6 @@
 //! Software that replicates its own data, and volumes that must show one moment.
 
-use quorate_model::{ClusterVersion, JobSpec, Name, NodeId, NodeStatus, TaskStatus, Volume, VolumeOptions};
+use quorate_model::{JobSpec, Name, NodeId, NodeStatus, TaskStatus, Volume, VolumeOptions};
 use quorate_orchestrator::{
     survival::{Inputs, Scope, fail_if_down, report},
     volumes::standby::warnings,
@@ -93,7 +93,6 @@ fn members_that_would_be_rolled_back_are_named_with_the_setting() {
 
 #[test]
 fn declared_members_get_a_node_each_and_wait_for_it() {
-    assert_eq!(etcd("e1", "synchronous").required_version(), ClusterVersion::V5);
     let mut s = deployed(["e1", "e2", "e3"].map(|name| etcd(name, "synchronous")));
     let homes = |s: &Scenario| ["e1", "e2", "e3"].map(|name| home(s, name).to_owned());
     let before = homes(&s);

@@ -22,12 +22,7 @@ struct Leader {
 
 impl Leader {
     fn new() -> Self {
-        Self {
-            lab: Lab::newest(),
-            prompt: Passes::new(Track::Prompt),
-            bulk: Passes::new(Track::Bulk),
-            nodes: 0,
-        }
+        Self { lab: Lab::new(), prompt: Passes::new(Track::Prompt), bulk: Passes::new(Track::Bulk), nodes: 0 }
     }
 
     fn node_for(&mut self, tasks: u64) -> NodeId {
@@ -47,6 +42,7 @@ impl Leader {
     fn plan(&mut self, track: Track, overdue: &[NodeId]) -> Vec<Command> {
         let view = self.lab.state.clone();
         let now = self.lab.now;
+        self.passes(track).assume_prepared(true);
         self.passes(track).pass(&view, now, overdue).commands
     }
 

@@ -1,4 +1,4 @@
-//! Random histories. Convergence is checked here at cluster version 1, and with deployments by `quorate-testkit`.
+//! Random histories. Convergence is checked here without updates, and with them by `quorate-testkit`.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -161,11 +161,15 @@ fn at_rest(cluster: &Cluster) -> Result<(), TestCaseError> {
 proptest! {
     #[test]
     fn every_history_converges(ops in prop::collection::vec(op(), 0..40), task_history in 0..3_u32) {
-        let mut cluster = Cluster::on(lab::Lab::new(), NODES);
+        let mut cluster = Cluster::new(NODES);
         let settings = Settings { task_history, ..Settings::default() };
         cluster.lab.done(Command::UpdateSettings { settings }).unwrap();
-        for op in &ops {
-            act(&mut cluster, op);
+        for mut op in ops {
+            // An update can fail, and then stays unfinished.
+            if let Op::Service { image, .. } = &mut op {
+                *image = 0;
+            }
+            act(&mut cluster, &op);
         }
         for node in cluster.nodes.clone() {
             cluster.judge(node, NodeStatus::Ready);
@@ -177,16 +181,18 @@ proptest! {
 
     #[test]
     fn reconcilers_are_idempotent(ops in prop::collection::vec(op(), 0..25)) {
-        let mut cluster = Cluster::on(lab::Lab::new(), NODES);
+        let mut cluster = Cluster::new(NODES);
         for op in &ops {
             act(&mut cluster, op);
             for reconciler in registry() {
-                let mut copy = Cluster {
-                    lab: cluster.lab.clone(), overdue: cluster.overdue.clone(), nodes: cluster.nodes.clone(),
-                };
+                let mut copy = cluster.clone();
                 let first = copy.ask(reconciler.as_ref());
                 prop_assert_eq!(&first, &cluster.ask(reconciler.as_ref()), "deterministic");
                 first.commands.into_iter().for_each(|c| copy.run(c));
+                // A service's steps and the assessment of their result take a pass each.
+                if reconciler.name() == "service" {
+                    copy.settle();
+                }
                 let again = copy.ask(reconciler.as_ref()).commands;
                 prop_assert!(again.is_empty(), "{} after {op:?}: {again:?}", reconciler.name());
             }
@@ -198,12 +204,13 @@ proptest! {
     fn a_pass_over_what_was_touched_misses_nothing(ops in prop::collection::vec(op(), 0..40)) {
         let mut cluster = Cluster::new(NODES);
         let mut passes = Passes::default();
+        passes.assume_prepared(true);
         let takeover = Takeover { at: cluster.lab.now, revision: cluster.lab.at.index };
         passes.pass(&cluster.lab.state, cluster.lab.now, &[]);
         for op in &ops {
             let waiting = jobs_with_lost_tasks(&cluster.lab.state);
             act(&mut cluster, op);
-            let tick = Tick { takeover, ..Tick::full(cluster.lab.now) };
+            let tick = Tick { takeover, is_simulated: true, ..Tick::full(cluster.lab.now) };
             let all = reconcile(&cluster.lab.state, &tick);
             let some = passes.pass(&cluster.lab.state, cluster.lab.now, &cluster.overdue);
             // Room can appear without a change to the job that waits for it, so that job looks again on a timer.

@@ -99,6 +99,7 @@ impl Scenario {
     }
 
     fn pass(&mut self) -> bool {
+        self.passes.assume_prepared(!self.cluster.prepares);
         let commands = self.passes.pass(&self.cluster.lab.state, self.cluster.lab.now, &[]).commands;
         for command in &commands {
             self.propose(command.clone());

@@ -4,7 +4,7 @@ mod runs;
 
 use std::time::Duration;
 
-use quorate_model::{JobKind, JobSpec, Name, Resources, capability, options::DataReference};
+use quorate_model::{JobKind, JobSpec, Name, Resources, options::DataReference};
 use quorate_orchestrator::{
     alerts::{Observations, transitions},
     source::{
@@ -43,7 +43,7 @@ impl Leader {
 
     /// With commit `a` deployed.
     fn synced() -> Self {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         lab.add_source(SourceSettings::default()).unwrap();
         lab.deploy_commit("a", web("a")).unwrap();
         Self::elected(lab)
@@ -220,7 +220,9 @@ fn a_source_keeps_its_node_until_that_fails_and_skips_old_agents() {
     let Leader { mut lab, mut planner, .. } = Leader::synced();
     for number in 1..=3 {
         let mut facts = facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
-        facts.capabilities.extend((number < 3).then(|| capability::SOURCES.to_owned()));
+        if number == 3 {
+            facts.capabilities.clear();
+        }
         lab.node_with(number, facts).unwrap();
     }
     let order = |planner: &Planner| -> Vec<String> {
@@ -276,7 +278,7 @@ fn a_secret_has_drifted_while_its_value_differs() {
         key_id: "k".into(),
         ..Default::default()
     };
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     lab.add_source(SourceSettings::default()).unwrap();
     lab.done(Secret::Create(write("one")).into()).unwrap();
     let mut spec = web("a");

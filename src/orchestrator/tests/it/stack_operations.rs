@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    HealthState, JobId, JobKind, JobSpec, JobStatus, Name, NodeStatus, Resources, RestartCondition, Task,
-    TaskHealth, TaskState, TaskStatus, capability, control::Suspension, options::Dependency,
-    stack::CONTAINER_SERVICE_LABEL,
+    HealthState, JobId, JobKind, JobSpec, JobStatus, Name, NodeStatus, RestartCondition, Task, TaskHealth,
+    TaskState, TaskStatus, control::Suspension, options::Dependency, stack::CONTAINER_SERVICE_LABEL,
 };
 use quorate_orchestrator::stack::{self, Deletions, FollowUp, Refusal, Request, SignalOutcome, Verb};
 use quorate_state::{
@@ -46,13 +45,7 @@ impl Shop {
     }
 
     fn of(specs: impl IntoIterator<Item = JobSpec>) -> Self {
-        let mut cluster = Cluster::new(0);
-        for number in 0..2 {
-            let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
-            facts.capabilities = capability::supported();
-            facts.capabilities.insert(capability::CONTROL.to_owned());
-            cluster.nodes.push(cluster.lab.node_with(number, facts).unwrap());
-        }
+        let mut cluster = Cluster::new(2);
         specs.into_iter().for_each(|spec| _ = cluster.submit(spec));
         cluster.wait_out();
         Self(cluster)

@@ -53,7 +53,7 @@ pub(crate) fn boot(s: &mut Scenario, node: u32) {
     let node = state(s).node(NodeId(node)).unwrap().clone();
     let mut facts = node.facts.clone();
     facts.conditions.clear();
-    facts.capabilities.insert(capability::RETURNS.to_owned());
+    facts.capabilities = capability::supported();
     let facts = Arc::new(facts);
     s.run(Command::RegisterNode { name: node.name.clone(), agent: node.agent.clone(), facts }, 0);
 }

@@ -127,6 +127,14 @@ impl Shop {
             }
         }
         self.0.settle();
+        let attempts = self.state().list::<Preparation>("");
+        let running = attempts.filter(|one| one.state() == PreparationState::Running);
+        let report: Vec<_> =
+            running.map(|one| Preparation { state: PreparationState::Ready.into(), ..one.clone() }).collect();
+        if !self.0.prepares && !report.is_empty() {
+            self.0.run(ImageOperation { report, ..Default::default() }.into());
+            self.lead();
+        }
     }
 
     /// Two minutes in which every task of `broken` fails to start. `check` must hold throughout.

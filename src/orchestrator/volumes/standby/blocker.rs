@@ -11,8 +11,6 @@ use quorate_state::notification::with_reason;
 pub enum Blocker {
     /// The data cannot leave its node.
     Immovable(String),
-    /// The agent of the data's node cannot send a copy.
-    OldAgent,
     /// The copy cannot be written now.
     CopyUnavailable(String),
     /// The last update before a shutdown has used up its attempts, with this error.
@@ -112,7 +110,6 @@ impl fmt::Display for Blocker {
             Self::Immovable(why) | Self::CopyUnavailable(why) | Self::NoNode { failed: None, why } => {
                 f.write_str(why)
             }
-            Self::OldAgent => f.write_str("the volume's node needs a newer agent"),
             Self::LastChangesUnsent(error) => {
                 f.write_str(&with_reason("the last changes before the shutdown were not copied", error))
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, NodeId, NodeStatus};
+use quorate_model::{NodeId, NodeStatus};
 use quorate_state::{
     State, fencing,
     pb::{StandbyReport, volume_operation::Action},
@@ -37,7 +37,7 @@ pub fn pending<'a>(
     last_confirmed: impl Fn(NodeId, NodeId) -> LastConfirmed,
 ) -> Option<Next<'a>> {
     let home = volume::node(view, group.node()?)?;
-    if home.status != NodeStatus::Down || !view.has(Feature::Fences) {
+    if home.status != NodeStatus::Down {
         return None;
     }
     let set = standby::promotable(view, group, first_name(group)).ok()?;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Node, Task, capability, proto::moment};
+use quorate_model::{Node, Task, proto::moment};
 use quorate_state::volume::{
     self, VolumeTransferKind, VolumeTransferPhase,
     standby::{self, Set},
@@ -65,12 +65,10 @@ impl<'a> Protected<'a, '_> {
         Some(set.and_then(|set| self.judge_set(&set, Some(since))))
     }
 
-    /// Since when one of the tasks cannot run. An older agent could not end it, so no successor would start.
+    /// Since when one of the tasks cannot run.
     fn disabled_since(&self, home: &Node) -> Option<Timestamp> {
-        let can_hand_over = self.view.has(Feature::MachineFaults)
-            && home.facts.capabilities.contains(capability::ENGINE_OUTAGE);
         let lacks_runtime = home.has_lost_runtime(quorate_model::RuntimeKind::Docker);
-        let tasks = (can_hand_over && lacks_runtime).then(|| self.group.tasks(self.view))?;
+        let tasks = lacks_runtime.then(|| self.group.tasks(self.view))?;
         let is_batch = |task: &Task| self.view.spec_of(task).is_some_and(|spec| spec.kind.is_batch());
         let has_service = tasks.iter().any(|task| !is_batch(task));
         // A service is not stopped for the sake of a batch that shares its data.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Node, NodeStatus};
+use quorate_model::{Node, NodeStatus};
 use quorate_state::{
     pb::{StandbyCreate, volume_operation::Action},
     volume::{
@@ -70,8 +70,7 @@ impl<'a> Protected<'a, '_> {
     /// Starts the replacement of `sets`, of which none suits.
     pub(super) fn create(&self, sets: &[Set<'_>], at: Moment) -> Next<'a> {
         let transfer = self.group.names().find_map(|name| transfers::active(self.view, self.namespace, name));
-        let may_overlap = |kind| kind == VolumeTransferKind::Backup && self.view.has(Feature::StackBackups);
-        if transfer.is_some_and(|one| !may_overlap(one.kind())) {
+        if transfer.is_some_and(|one| one.kind() != VolumeTransferKind::Backup) {
             return Next::Rest;
         }
         if let Some(wait) = self.await_return(at) {

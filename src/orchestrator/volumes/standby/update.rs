@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quorate_model::{
-    Feature,
     options::StandbyOptions,
     protection::{max_pause, standby_interval},
     recorded::errors::Phrase,
@@ -91,9 +90,8 @@ impl Update {
         let options = policies::standby(view, namespace, group);
         let source_node = group.node().unwrap_or_default();
         let is_complete = set.copied_ms().is_some();
-        // Once the state knows that a volume was emptied, it holds the copies from before. Below version 4 it never does.
-        let may_be_empty = |record: &&VolumeRecord| is_emptied(record) || !view.has(Feature::DataLoss);
-        let emptied = group.volumes.iter().copied().filter(may_be_empty);
+        // Once the state knows that a volume was emptied, it holds the copies from before.
+        let emptied = group.volumes.iter().copied().filter(|record| is_emptied(record));
         let pause = PauseOrder {
             allow_emptied: emptied.map(|record| record.spec().engine_name()).collect(),
             ..mirror::pause(view, group, &options.max_pause)
@@ -121,7 +119,7 @@ impl Update {
                 pairs,
                 is_complete,
                 shutdown_revision: shutdown_revision(view, source_node),
-                revision: if view.has(Feature::CopiedOneShots) { view.applied().index.0 } else { 0 },
+                revision: view.applied().index.0,
                 options,
             }),
             ..Mirror::new([(source_node, volumes), (set.node(), copies)], &settings)

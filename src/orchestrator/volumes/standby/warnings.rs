@@ -1,7 +1,7 @@
 //! Standby settings that cannot take effect. They are found from the moment they are set, before a volume exists.
 
 use quorate_model::{
-    Feature, Job, Name, Node,
+    Job, Name, Node,
     protection::{promotion_limit, standby_interval},
 };
 use quorate_state::{
@@ -140,7 +140,7 @@ impl Protected<'_, '_> {
             let has_storage = self.view.get::<NodeStorage>(node.name.as_str()).is_some();
             if !node.takes_tasks() {
                 Some("accepts no new tasks".to_owned())
-            } else if !has_storage || !node.facts.has(Feature::VolumeCopies) {
+            } else if !has_storage || !node.facts.meets_floor() {
                 Some("needs Docker and a current agent".to_owned())
             } else {
                 destination::excluded(self.group, node).or_else(|| lacks_support(node))

@@ -27,7 +27,7 @@ fuzz_target!(|data: &[u8]| {
     let has_literal_key = text.contains("services");
     assert!(is_compose(text) || !has_services || may_be_job_file || !has_literal_key, "not recognised");
     check(&project);
-    let form = if data.len().is_multiple_of(2) { Form::Released } else { Form::FilesAsConfigs };
+    let form = if data.len().is_multiple_of(2) { Form::Current } else { Form::FilesAsConfigs };
     match project.for_cluster(&Cluster { form, ..Cluster::default() }) {
         Ok(project) => project.services.iter().for_each(|service| check_job(&service.spec)),
         Err(problems) => check_errors(&problems.0, data),

@@ -5,9 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use quorate_base::time::Timestamp;
 use quorate_fuzz::{allocated, within_memory};
-use quorate_model::{
-    ClusterVersion, Constraint, Node, NodeFacts, NodeId, NodeStatus, Operator, Revision, RuntimeKind,
-};
+use quorate_model::{Constraint, Node, NodeFacts, NodeId, NodeStatus, Operator, Revision, RuntimeKind};
 
 /// A match takes scratch space for each state and group of its pattern, and frees it.
 const MAX_MEMORY: usize = 16 << 20;
@@ -28,8 +26,7 @@ fuzz_target!(|data: &[u8]| {
     assert!(kept <= 4096 + 512 * text.len(), "the constraint holds {kept} bytes");
     // The log stores the canonical string, except for the forms of version 1, which may outgrow the limit.
     let canonical = constraint.to_string();
-    let is_stored_as_fields = constraint.since() == ClusterVersion::V1;
-    if !is_stored_as_fields || canonical.len() <= MAX_CONSTRAINT_BYTES {
+    if !constraint.is_stored_as_fields() || canonical.len() <= MAX_CONSTRAINT_BYTES {
         assert_eq!(Constraint::parse("constraint", &canonical).as_ref(), Ok(&constraint), "as {canonical:?}");
     }
     if let Some(operator) = negation(&constraint.operator) {

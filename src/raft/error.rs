@@ -231,6 +231,12 @@ pub enum MembershipError {
         /// Its offset from the median clock.
         offset: ClockOffset,
     },
+    /// The manager runs a release before the version floor.
+    #[error("{}", quorate_model::BelowFloor::Managers(vec![.name.clone()]))]
+    BelowFloor {
+        /// The manager.
+        name: String,
+    },
     /// The manager does not support the cluster version.
     #[error(
         "manager {name} (quorate {binary}) supports cluster versions up to {supports}, but the cluster is \

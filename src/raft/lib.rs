@@ -32,6 +32,7 @@ pub use election::watchdog::{StepDown, StepDownReason};
 pub use error::{FatalError, MembershipError, ProposeError, ReadError, StartError};
 pub use membership::changes::ChangeOptions;
 pub use membership::roster::MemberChange;
+pub use membership::version::FloorBlockers;
 pub use monitor::clocks::ClockOffset;
 pub use monitor::digests::{Divergence, StateCheck, StateDigest};
 pub use monitor::latency::{Latency, TimerUsage};

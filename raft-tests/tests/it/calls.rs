@@ -1,4 +1,4 @@
-//! Counts the calls that a member gets, and lets it play an older release that lacks a method.
+//! Counts the calls that a member gets.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -9,15 +9,11 @@ use tonic::codegen::http::Request;
 #[derive(Clone, Default)]
 pub(crate) struct Calls {
     counts: Arc<Mutex<BTreeMap<String, usize>>>,
-    pub(crate) lacks: Option<&'static str>,
 }
 
 impl Calls {
-    pub(crate) fn record(&self, mut call: Request<Body>) -> Request<Body> {
+    pub(crate) fn record(&self, call: Request<Body>) -> Request<Body> {
         let method = call.uri().path().rsplit('/').next().unwrap().to_owned();
-        if self.lacks == Some(&method) {
-            *call.uri_mut() = format!("{}Unknown", call.uri()).parse().unwrap();
-        }
         *self.counts.lock().unwrap().entry(method).or_default() += 1;
         call
     }

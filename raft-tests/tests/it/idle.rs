@@ -51,20 +51,6 @@ async fn heartbeats_and_reports_need_no_calls_of_their_own_and_survive_a_restart
     without_calls(&cluster, follower, &["Append", "Greet", "ExchangeProbes", "Repeat"]).await;
 }
 
-#[tokio::test]
-async fn an_older_member_gets_single_calls_and_is_not_offered_a_stream_each_time() {
-    let mut cluster = patient(2);
-    cluster.members.iter_mut().for_each(|member| member.calls.lacks = Some("Repeat"));
-    let cluster = Cluster::started(cluster).await;
-    let follower = cluster.follower().await;
-    let calls = &cluster.members[follower].calls;
-    eventually("a stream is offered", || (calls.of("Repeat") > 0).then_some(())).await;
-    let before = calls.of("Append");
-    without_calls(&cluster, follower, &["Repeat"]).await;
-    assert!(calls.of("Append") > before);
-    assert_eq!(cluster.node(cluster.leader().await).failure_tolerance(), Some(1));
-}
-
 /// An idle cluster whose leader or follower has just had its API port closed. Returns that member too.
 async fn with_newly_blocked_port(seed: u64, of_leader: bool) -> (Cluster, usize, Vec<TaskGroup>) {
     let mut cluster = patient(seed);

@@ -4,9 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_model::ClusterVersion;
 use quorate_raft::{ChangeOptions, MemberChange, MembershipError, Node, RaftConfig};
-use quorate_state::{Command, Envelope};
 
 use crate::cluster::{Acknowledged, Cluster, config, eventually, put, reserved_addr, written};
 
@@ -417,8 +415,6 @@ async fn tolerates(cluster: &Cluster, expected: usize) {
 async fn a_spare_replaces_a_dead_voter_which_returns_as_the_spare() {
     let mut cluster =
         growing_with(3, 1, 72, RaftConfig { replace_after: Duration::from_secs(2), ..config() }).await;
-    let raise = Envelope { command: Command::RaiseVersion { version: ClusterVersion::V4 }, ..put(0) };
-    cluster.node(cluster.leader().await).propose(vec![raise]).await.unwrap();
     cluster.start(3).await;
     let spare = addr(&cluster, 3);
     ask(&cluster, async |node| node.add_manager(&spare, false, USUAL).await).await.unwrap();

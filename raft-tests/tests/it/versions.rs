@@ -1,7 +1,7 @@
 //! Mixed versions: a manager that cannot read the cluster's entries is rejected or stops.
 
 use futures::FutureExt as _;
-use quorate_model::ClusterVersion;
+use quorate_model::{BelowFloor, ClusterVersion};
 use quorate_pki::{Profile, Security};
 use quorate_raft::FatalError;
 use quorate_state::{Command, Envelope, Halt};
@@ -19,25 +19,33 @@ async fn a_manager_that_is_too_old_is_refused_and_nothing_changes() {
     let endpoint =
         Security::PlaintextLoopback.endpoint(Profile::Peer, &cluster.members[leader].addr.to_string());
     let mut client = RaftServiceClient::new(endpoint.unwrap().connect_lazy());
-    // The member itself, from before the first version.
     let old = &before[0];
-    let member = pb::Member {
-        id: old.id.0,
-        name: old.name.clone(),
-        addr: old.addr.clone(),
-        version: "0.0.9".to_owned(),
-        follows: 0,
-        ..pb::Member::default()
+    let mut refusal = async |version: &str, follows| {
+        let member = pb::Member {
+            id: old.id.0,
+            name: old.name.clone(),
+            addr: old.addr.clone(),
+            version: version.to_owned(),
+            follows,
+            ..pb::Member::default()
+        };
+        let refused =
+            client.join(pb::JoinRequest { member: Some(member), ..Default::default() }).await.unwrap_err();
+        assert_eq!(refused.code(), Code::FailedPrecondition);
+        refused.message().to_owned()
     };
-    let refused =
-        client.join(pb::JoinRequest { member: Some(member), ..Default::default() }).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition);
+    let below_floor = BelowFloor::Managers(vec![old.name.clone()]).to_string();
+    assert_eq!(refusal("0.4.0", 4).await, below_floor, "even while the cluster is below the floor");
+
+    let raise = Envelope { command: Command::RaiseVersion { version: ClusterVersion::V6 }, ..put(0) };
+    cluster.node(leader).propose(vec![raise]).await.unwrap();
+    assert_eq!(refusal("0.4.0", 4).await, below_floor);
     let message = format!(
-        "manager {} (quorate 0.0.9) supports cluster versions up to 0, but the cluster is at version 1: \
+        "manager {} (quorate 0.5.0) supports cluster versions up to 5, but the cluster is at version 6: \
          upgrade and restart that manager",
         old.name
     );
-    assert_eq!(refused.message(), message);
+    assert_eq!(refusal("0.5.0", 5).await, message);
     assert_eq!(cluster.node(leader).status().members.len(), before.len());
     let same = |one: &quorate_raft::MemberStatus| (one.id, one.addr.clone(), one.version.clone(), one.voter);
     let now = cluster.node(leader).status().members;
@@ -74,14 +82,14 @@ async fn a_manager_stops_before_an_entry_of_the_future_and_names_the_version() {
 async fn upgraded_members_advertise_their_version_whether_they_lead_or_follow() {
     let cluster = Cluster::three(23).await;
     for n in 0..3 {
-        // Store the record that release 0.1.0 leaves in the membership.
+        // Store the record that release 0.5.0 leaves in the membership.
         let me = cluster.node(n).identity();
         let member = pb::Member {
             id: me.id.0,
             name: me.name,
             addr: me.addr,
-            version: "0.1.0".to_owned(),
-            follows: 1,
+            version: "0.5.0".to_owned(),
+            follows: 5,
             ..pb::Member::default()
         };
         let leader = cluster.leader().await;

@@ -68,8 +68,12 @@ impl Episode {
 }
 
 impl Core {
-    /// Whether this node should let another voter succeed the last leader, because its own ports are blocked.
+    /// Whether this node should let another voter succeed the last leader, because its own ports are blocked or
+    /// the cluster is below the version floor.
     pub(crate) fn defers_election(&self) -> bool {
+        if self.has_voter_below_floor() {
+            return true;
+        }
         let reachability = self.reachability();
         let blocked = reachability.blocked(self.id);
         if blocked.is_empty() {

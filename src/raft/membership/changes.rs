@@ -11,7 +11,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use quorate_base::Timestamp;
 use quorate_base::sync::lock;
-use quorate_model::{Feature, RaftId};
+use quorate_model::RaftId;
 use quorate_wire::raft as pb;
 use quorate_wire::raft::raft_service_client::RaftServiceClient;
 use tokio::sync::MutexGuard;
@@ -123,10 +123,6 @@ impl Core {
 
     /// The plan by which the waiting learner `id` takes the place of a voter that is lost or in a crowded zone.
     fn swap_in(&self, roster: &Roster, id: u64) -> Option<Plan> {
-        // An older leader that completed the swap would remove the voter from the cluster.
-        if !self.published.view().has(Feature::VoterSwaps) {
-            return None;
-        }
         let spare = &roster.members.get(&id)?.peer.name;
         if let Some(plan) = roster.swap_in(id) {
             tracing::warn!(spare, "a voter is lost; a spare manager takes its place");

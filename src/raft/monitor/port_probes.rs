@@ -18,7 +18,6 @@ use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
 use quorate_base::sync::lock;
 use quorate_base::time::Mono;
-use quorate_model::ClusterVersion;
 use quorate_wire::raft as pb;
 use tokio::sync::watch;
 
@@ -173,7 +172,7 @@ impl Core {
             probes.own.retain(|(member, _), _| *member != from);
         }
         drop(probes);
-        // Managers before 0.5.0 report no doubts.
+        // A port that fails is probed until it is open again.
         if has_new_doubts || !reported.failing.is_empty() {
             // The count stays, or two managers would keep each other probing.
             self.doubts.send_modify(|_| {});
@@ -277,7 +276,7 @@ pub(crate) async fn next_doubt(doubts: &mut watch::Receiver<u64>) {
 
 async fn request_report(core: &Core, id: u64) -> Option<pb::ProbeReport> {
     let membership = core.metrics().membership_config;
-    let peer = membership.get_node(&id).filter(|peer| peer.supports >= ClusterVersion::V4.0)?;
+    let peer = membership.get_node(&id)?;
     let mut client = core.peers.member(id, &peer.addr).ok()?;
     let call = client.exchange_probes(pb::ExchangeProbesRequest { report: Some(core.probe_report()) });
     tokio::time::timeout(core.read_timeout(), call).await.ok()?.ok()?.into_inner().report

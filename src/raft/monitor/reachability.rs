@@ -50,7 +50,7 @@ pub(crate) fn describe(ports: &BTreeSet<Port>, peer: &Peer) -> String {
 /// One manager's consecutive failed probes, by member and port. Open ports have no entry.
 pub(crate) type Report = BTreeMap<(u64, Port), u32>;
 
-/// The current reports. A manager that is down, busy or too old to probe has none, and so abstains.
+/// The current reports. A manager that is down or busy has none, and so abstains.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reachability {
     /// The voters; two sets during a membership change.

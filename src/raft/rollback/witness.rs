@@ -288,7 +288,6 @@ pub(crate) fn put(metadata: &mut MetadataMap, key: &'static str, message: &impl 
     metadata.insert_bin(key, MetadataValue::from_bytes(&message.encode_to_vec()));
 }
 
-/// `None` from managers before 0.4.0.
 pub(crate) fn get<M: Message + Default>(metadata: &MetadataMap, key: &'static str) -> Option<M> {
     M::decode(metadata.get_bin(key)?.to_bytes().ok()?).ok()
 }

@@ -297,8 +297,6 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let asked = client.snapshot_offset(pb::SnapshotOffsetRequest { file });
         let start = match tokio::time::timeout(self.network.stall(), asked).await {
             Ok(Ok(response)) => response.into_inner().offset,
-            // Managers before 0.5.0 keep nothing.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => 0,
             Ok(Err(status)) => return Err(self.rpc_error(&status).into()),
             Err(_) => {
                 return Err(StreamingError::Timeout(

@@ -1,7 +1,7 @@
 //! Makes a call that recurs on a lasting stream, which saves its headers and most of its work.
 //!
 //! The member checks each call by the metadata of the stream, so a stream serves only while that metadata is current.
-//! The metadata changes with the log. A busy cluster therefore makes single calls, and so does one with an older member.
+//! The metadata changes with the log. A busy cluster therefore makes single calls.
 
 use std::sync::Mutex;
 
@@ -11,7 +11,7 @@ use quorate_base::sync::lock;
 use quorate_wire::raft as pb;
 use quorate_wire::raft::repeat_request::Call;
 use quorate_wire::raft::repeat_response::Response as Answer;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use crate::rollback::witness;
 use crate::transport::peers::{Client, Lane, Peers, Route};
@@ -72,16 +72,8 @@ pub(crate) struct Repeater {
 struct Last {
     addr: String,
     route: Route,
-    next: Way,
-}
-
-/// How to make the next call with the same metadata.
-#[derive(Debug)]
-enum Way {
-    NewStream,
-    Stream(Box<Stream>),
-    /// The member is older than 0.5.0.
-    Alone,
+    /// Without one, the next call with the same metadata opens it.
+    stream: Option<Box<Stream>>,
 }
 
 #[derive(Debug)]
@@ -110,7 +102,7 @@ fn ended() -> Status {
 impl Repeater {
     /// Whether the last call went over a stream, so that the member has not restarted and nothing was written before it.
     pub(crate) fn is_streaming(&self) -> bool {
-        matches!(*lock(&self.last), Some(Last { next: Way::Stream(_), .. }))
+        matches!(*lock(&self.last), Some(Last { stream: Some(_), .. }))
     }
 
     /// Calls member `to` at `addr`, and records the promise in its response. The member may get the call twice.
@@ -126,42 +118,35 @@ impl Repeater {
             client.map_err(|error| Status::unavailable(error.to_string()))
         };
         let last = lock(&self.last).take().filter(|last| last.route == route && last.addr == addr);
-        let sent = match last.map(|last| last.next) {
-            None => Err(Way::NewStream),
-            Some(Way::Alone) => Err(Way::Alone),
-            Some(Way::NewStream) => match Stream::open(client()?, request.clone().into_call()).await {
-                Ok(stream) => Ok(Box::new(stream)),
-                Err(status) if status.code() == Code::Unimplemented => Err(Way::Alone),
-                Err(_) => Err(Way::NewStream),
-            },
-            Some(Way::Stream(mut stream)) => match send(&mut stream.calls, request.clone().into_call()).await
-            {
-                Ok(()) => Ok(stream),
-                Err(_) => Err(Way::NewStream),
-            },
+        let sent = match last.map(|last| last.stream) {
+            None => None,
+            Some(None) => Stream::open(client()?, request.clone().into_call()).await.ok().map(Box::new),
+            Some(Some(mut stream)) => {
+                send(&mut stream.calls, request.clone().into_call()).await.is_ok().then_some(stream)
+            }
         };
         let streamed = match sent {
-            Ok(stream) => receive::<R>(stream).await.ok_or(Way::NewStream),
-            Err(next) => Err(next),
+            Some(mut stream) => receive::<R>(&mut stream).await.map(|received| (received, stream)),
+            None => None,
         };
-        let (response, promise, next) = match streamed {
-            Ok(streamed) => streamed,
+        let (response, promise, stream) = match streamed {
+            Some(((response, promise), stream)) => (response, promise, Some(stream)),
             // Whatever has ended a stream, the single call reports it, or connects again.
-            Err(next) => {
+            None => {
                 let response = request.call_alone(client()?).await?;
                 let promise = witness::promise_in(&response);
-                (response.into_inner(), promise, next)
+                (response.into_inner(), promise, None)
             }
         };
         if let Some(promise) = promise {
             peers.witness.record_promise(to, promise);
         }
-        *lock(&self.last) = Some(Last { addr: addr.to_owned(), route, next });
+        *lock(&self.last) = Some(Last { addr: addr.to_owned(), route, stream });
         Ok(response)
     }
 }
 
-async fn receive<R: Repeatable>(mut stream: Box<Stream>) -> Option<(R::Response, Option<pb::Promise>, Way)> {
+async fn receive<R: Repeatable>(stream: &mut Stream) -> Option<(R::Response, Option<pb::Promise>)> {
     let pb::RepeatResponse { response, promise } = stream.responses.message().await.ok()??;
-    Some((R::response_in(response?)?, promise, Way::Stream(stream)))
+    Some((R::response_in(response?)?, promise))
 }

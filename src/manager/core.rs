@@ -3,6 +3,7 @@
 pub(crate) mod backup_status;
 #[cfg(test)]
 pub(crate) mod fixtures;
+pub(crate) mod floor;
 pub(crate) mod key_store;
 pub(crate) mod outbound;
 pub(crate) mod pages;
@@ -13,13 +14,16 @@ pub(crate) mod routing;
 pub(crate) mod scans;
 mod survival;
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use quorate_base::{tasks::TaskGroup, time::Clock};
-use quorate_model::Name;
+use quorate_model::{ClusterVersion, Name};
 use quorate_pki::Security;
-use quorate_raft::Node;
-use quorate_state::{Actor, Command, Request, State, pb::ImageOperation};
+use quorate_raft::{FloorBlockers, Node};
+use quorate_state::{Actor, Command, Rejection, Request, State, pb::ImageOperation};
 use quorate_wire::{
     api::session_token,
     common,
@@ -55,6 +59,8 @@ pub struct Core {
     pub(crate) backups: BackupStatus,
     /// The plans that are being computed.
     pub(crate) plans: Plans,
+    /// The members that keep the cluster below the version floor.
+    pub(crate) floor_blockers: Arc<Mutex<FloorBlockers>>,
     /// See [`crate::ManagerConfig::suspect_for`].
     pub(crate) suspect_for: Option<Duration>,
     /// The clock, checked against the other managers'.
@@ -82,6 +88,7 @@ impl Core {
             keys,
             backups: BackupStatus::default(),
             plans: Plans::default(),
+            floor_blockers: Arc::default(),
             suspect_for: None,
             clock,
             leaving: CancellationToken::new(),
@@ -145,6 +152,11 @@ impl Core {
     #[must_use]
     pub fn write_failed(&self, error: WriteError) -> ApiError {
         let error = match error {
+            WriteError::Rejected(Rejection::NeedsVersion { version, .. })
+                if version < ClusterVersion::FLOOR =>
+            {
+                self.below_floor()
+            }
             WriteError::Rejected(rejection) => ApiError::from(rejection),
             WriteError::NotLeader => {
                 let leader = self.node.leadership().borrow().leader.clone();

@@ -33,7 +33,7 @@ pub(crate) fn value(
     receiver: Option<&Identity>,
 ) -> Result<Bytes, ApiError> {
     let id = DataId { kind: reference.kind, namespace: namespace.as_str(), name: reference.name() };
-    let takes_latest = view.keeps_images() && container.only_pulls_with(&reference.key());
+    let takes_latest = container.only_pulls_with(&reference.key());
     open(core, view, id, container.pinned_version(reference).filter(|_| !takes_latest), receiver)
 }
 

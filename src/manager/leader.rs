@@ -1,4 +1,4 @@
-//! Leader duties, which start after the election and a read barrier.
+//! Leader duties, which start after the election and a read barrier. Most wait until the version floor is reached.
 //!
 //! A term's duties run in one task group and stop before the next term's start. They keep no authoritative state in
 //! memory, so a new leader continues from the replicated state alone.
@@ -27,7 +27,7 @@ mod volumes;
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::tasks::{TaskGroup, TaskKind};
-use quorate_model::{Epoch, Name, Settings, Term};
+use quorate_model::{ClusterVersion, Epoch, Name, Settings, Term};
 use quorate_raft::Leadership;
 use quorate_state::{Actor, Command, Rejection, State};
 use tokio::sync::watch;
@@ -41,7 +41,7 @@ use crate::{
         liveness::{self, Liveness, Unheard},
         network_map,
     },
-    core::{Core, proposer::WriteError},
+    core::{Core, floor, proposer::WriteError},
 };
 
 /// How long the duties of a term may take to end.
@@ -83,6 +83,7 @@ impl Duties {
         leading: watch::Sender<Option<Leading>>,
         group: &TaskGroup,
     ) {
+        group.spawn(TaskKind::best_effort("version floor"), floor::watch(core.clone()));
         let duties = Self { core, dispatcher, leading, config };
         let terms = group.child("duties");
         group.spawn(TaskKind::critical("leadership").drains(), duties.follow(terms));
@@ -143,6 +144,19 @@ impl Duties {
             tokio::time::sleep(RETRY).await;
         }
         let view = self.core.node.view();
+        // Before the duty `members` records the new address.
+        let is_hard_to_find = self.has_moved(&view) && !self.is_any_manager_in_place(&view).await;
+        members::start(&self.core, term, group);
+        peer_health::start(&self.core, group);
+        version::start(&self.core, term, group);
+        tokio::select! {
+            biased;
+            () = self.core.version_reached(ClusterVersion::FLOOR) => {}
+            failure = group.failed() => {
+                return warn!(term = term.0, %failure, "a leader duty failed; restarting all duties");
+            }
+        }
+        let view = self.core.node.view();
         let fence = Fence { epoch: view.epoch(), term };
         let liveness = Arc::new(Liveness::new(self.core.clock.clone(), self.core.suspect_for));
         if let Some(unheard) = unheard.take() {
@@ -151,8 +165,7 @@ impl Duties {
         if let Some(node) = predecessor.and_then(|name| view.node_named(&name.parse().ok()?)) {
             liveness.succeed(node.id);
         }
-        // Before the duty `members` records the new address.
-        if self.has_moved(&view) && !self.is_any_manager_in_place(&view).await {
+        if is_hard_to_find {
             let limit = quorate_base::format_duration(liveness::AFTER_MOVE);
             info!(limit, "the leader's address has changed; waiting for the nodes to find it");
             liveness.await_nodes(&view);
@@ -166,9 +179,6 @@ impl Duties {
         let timekeeper = liveness.clone();
         let node = self.core.node.clone();
         group.spawn(TaskKind::critical("lease clock"), async move { timekeeper.keep_time(&node).await });
-        members::start(&self.core, term, group);
-        peer_health::start(&self.core, group);
-        version::start(&self.core, term, group);
         clock::start(&self.core, term, group);
         ca::start(&self.core, term, group);
         acme::start(&self.core, term, group);

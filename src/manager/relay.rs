@@ -28,7 +28,7 @@ pub(crate) use pin::{Lookups, as_planned, drop_stale, image_fingerprints};
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::tasks::TaskGroup;
-use quorate_model::{Feature, Name, NodeId, Task, TaskId, container::STOP_SIGNALS};
+use quorate_model::{Name, NodeId, Task, TaskId, container::STOP_SIGNALS};
 use quorate_state::State;
 use quorate_wire::{
     agent::{SignalOrder, relay_order::Order, relay_request::Body},
@@ -230,15 +230,6 @@ fn placed(view: &State, task: Arc<Task>) -> Result<Placed, ApiError> {
         return Err(not_running(task.id, text));
     };
     Ok(Placed { node: node.id, name: node.name.clone(), task })
-}
-
-/// Refuses an agent of release 0.2.0 or older, which would ignore the new fields of an order.
-fn require_current_agent(view: &State, placed: &Placed, feature: &str) -> Result<(), ApiError> {
-    if view.node(placed.node).is_some_and(|node| node.facts.has(Feature::FileTransfers)) {
-        return Ok(());
-    }
-    let text = format!("the agent of node {} is too old to {feature}: upgrade it", placed.name);
-    Err(ApiError::new(Reason::WrongState, text).with("node", &placed.name))
 }
 
 fn not_running(task: TaskId, text: String) -> ApiError {

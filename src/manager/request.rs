@@ -17,8 +17,16 @@ use quorate_wire::status::{ApiError, Reason};
 pub(crate) const FORWARDED_BY: &str = "quorate-forwarded-by";
 /// Retry delay suggested during an election.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Maximum size of a forwarded response. Managers of earlier releases do not split pages by size.
+/// Maximum size of a forwarded response. Plans and single objects can exceed the default limit.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
+
+/// The user agent of every release before 0.5.0, none of which sends its own version. Later releases require tonic 0.14.11.
+const USER_AGENT_BELOW_FLOOR: &str = "tonic/0.14.9";
+
+/// Whether a call has the user agent of the releases below the version floor. A third-party program can have it too.
+pub(crate) fn has_user_agent_below_floor(metadata: &tonic::metadata::MetadataMap) -> bool {
+    metadata.get("user-agent").is_some_and(|agent| agent == USER_AGENT_BELOW_FLOOR)
+}
 
 /// Parses the name in the request's field `path`.
 pub(crate) fn name(path: &str, text: &str) -> Result<Name, ApiError> {

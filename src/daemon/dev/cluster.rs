@@ -107,8 +107,7 @@ impl DevCluster {
 
     /// Starts the agent and waits until its node can run any job that this build supports.
     pub(super) async fn start_node(&mut self, options: &DevOptions) -> Result<(), Error> {
-        // Capabilities are only stored at a recent cluster version. After a restart, the stored manager
-        // addresses are also outdated until the manager has registered its new ports.
+        // After a restart, the stored manager addresses are outdated until the manager has registered its new ports.
         let addresses = self.manager.addresses();
         let registered = self.applied(|| {
             let view = self.manager.node().view();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{Feature, Name};
+use quorate_model::Name;
 use quorate_state::{
     Actor, State,
     pb::{DiskPair, DiskReport, NodeStorage, volume_operation::Action},
@@ -30,9 +30,7 @@ pub(super) async fn sync(
     let SyncDisksRequest { obstacle, disks, deleted, known_hash, .. } = request;
     let name = node.to_string();
     let report = DiskReport { node: name.clone(), obstacle, disks, deleted };
-    let change = |view: &State| {
-        reports::changes(view, report.clone()).filter(|_| view.has(Feature::SynchronousCopies))
-    };
+    let change = |view: &State| reports::changes(view, report.clone());
     if let Some(change) = change(&view) {
         Box::pin(core.submit_operation(Actor::Agent(node), None, Action::ReportDisks(change).into())).await?;
     } else {

@@ -59,7 +59,11 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::warn;
 
 use self::outbox::{Outbox, Queued};
-use crate::{access::certificate::speaks_for, agents::leading::Leading, core::Core};
+use crate::{
+    access::{certificate::speaks_for, limits::Limiter},
+    agents::leading::Leading,
+    core::Core,
+};
 
 /// How long a connected agent may take to send its hello.
 const HELLO_DEADLINE: Duration = Duration::from_secs(5);
@@ -98,6 +102,8 @@ pub(crate) struct Dispatcher {
     pace: Arc<pace::Pace>,
     statuses: Arc<statuses::Statuses>,
     registrations: Arc<Semaphore>,
+    /// Limits the warnings about agents below the version floor, by node name.
+    floor_warnings: Arc<Limiter<String>>,
     /// Limits how many complete sets are built concurrently.
     sets: Arc<Semaphore>,
     /// How often an agent gets the complete set within its session, whether it asks for it or not.
@@ -131,6 +137,7 @@ impl Dispatcher {
             pace: Arc::default(),
             statuses: Arc::default(),
             registrations: Arc::new(Semaphore::new(MAX_REGISTRATIONS)),
+            floor_warnings: Arc::new(Limiter::new()),
             sets,
             resync,
         }

@@ -6,6 +6,7 @@ pub(crate) mod departure;
 
 use std::time::Duration;
 
+use quorate_model::BelowFloor;
 use quorate_pki::{Certificate, Connection, Identity, JoinToken, Profile, PublicKey, RENEWAL_POLL, Subject};
 use quorate_state::{
     Actor, Resource as _, State,
@@ -26,7 +27,7 @@ use crate::{
     agents::dispatcher::Dispatcher,
     core::Core,
     keys::ca::{OPERATION_BYTES, bad_request, signer::signer, update_node, views},
-    request::name,
+    request::{has_user_agent_below_floor, name},
     transport::{
         gate::{Gate, client_certificate},
         intake,
@@ -121,6 +122,13 @@ impl EnrollmentApi {
         let view = self.core.view(None).await?;
         let token = self.valid_token(&view, token)?;
         name("name", node)?;
+        // Only Quorate calls this service. An older node may still renew, or it would be locked out by its upgrade.
+        if has_user_agent_below_floor(request.metadata()) {
+            return Err(ApiError::new(
+                Reason::WrongState,
+                BelowFloor::Agents(vec![node.clone()]).to_string(),
+            ));
+        }
         let key = PublicKey::from_csr(csr).map_err(bad_request)?;
         if let Some(redirect) = self.leader_address(&view)? {
             return Ok(pb::JoinResponse { enrollment: None, redirect });

@@ -14,7 +14,6 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::BoxStream};
 use quorate_base::tasks::TaskKind;
-use quorate_model::Feature;
 use quorate_wire::agent::{
     SyncNetworkRequest, SyncNetworkResponse,
     network_map_service_server::{NetworkMapService, NetworkMapServiceServer},
@@ -73,13 +72,14 @@ impl NetworkMapService for MapService {
         let leading = self.dispatcher.leading().ok_or_else(not_leader)?;
         let view = self.core.node.view();
         // The session's check also knows when a newer map is from a rolled-back manager, and must be replaced.
-        let is_checked_by_session = view.has(Feature::LeaderPositions) && hello.epoch == view.epoch().0;
+        let is_checked_by_session = hello.epoch == view.epoch().0;
         let is_ahead = (hello.epoch, hello.revision) > (view.epoch().0, view.applied().index.0);
         if is_ahead && !is_checked_by_session {
             return Err(Status::unavailable("this manager's state is older than the node's network map"));
         }
         let node = view.node_named(&name("node", &hello.node)?);
-        let node = node.filter(|node| node.agent == hello.agent_id).map(Arc::clone);
+        let node =
+            node.filter(|node| node.agent == hello.agent_id && node.facts.meets_floor()).map(Arc::clone);
         let node = node.ok_or_else(|| Status::unavailable("this agent has not registered its node"))?;
         let private = require_private(&self.core, caller.as_ref()).is_ok();
         let (outbox, responses) = mpsc::channel(OUTBOX);

@@ -1,7 +1,7 @@
 //! Records that a node has stopped its tasks for a shutdown, and reports what it must wait for.
 
 use quorate_base::Timestamp;
-use quorate_model::{Feature, Node};
+use quorate_model::Node;
 use quorate_orchestrator::volumes::{Moment, standby::last_changes};
 use quorate_state::{
     Actor, State,
@@ -23,9 +23,6 @@ pub(super) async fn report(
     incarnation: u64,
 ) -> Result<ReportShutdownResponse, ApiError> {
     let name = node.name.as_str();
-    if !view.has(Feature::Handovers) {
-        return Ok(ReportShutdownResponse::default());
-    }
     if !shutdown::is_announced(node) {
         return Err(ApiError::new(Reason::WrongState, "the node's shutdown is not recorded yet"));
     }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
-use quorate_model::{Feature, JobSpec, Name, Node, TaskId, image::namespace_of};
+use quorate_model::{JobSpec, Name, Node, TaskId, image::namespace_of};
 use quorate_pki::Identity;
 use quorate_state::{
     Actor, ErrorKind, Rejection, State,
@@ -57,35 +57,13 @@ pub(crate) fn server(
         dispatcher: dispatcher.clone(),
         copies: ImageCopies::new(core, dispatcher),
     };
-    // Older agents send all their volumes and orders in one message.
+    // A page of volumes comes with the storage classes, and may exceed the default limit.
     NodeStorageServiceServer::new(api).max_decoding_message_size(16 << 20)
 }
 
-/// The orders that an agent has.
-enum Known {
-    /// It reads pages, and names its orders by their hash.
-    Hash(u64),
-    Unpaged(Option<pb::VolumeOrders>),
-}
-
-impl Known {
-    fn is_current(&self, view: &State, node: &str) -> bool {
-        let orders = volume::orders(view, node);
-        match self {
-            Self::Hash(hash) => *hash == volume_pages::orders_hash(&orders),
-            Self::Unpaged(known) => *known == Some(volume_pages::unpaged(orders)),
-        }
-    }
-
-    fn response(&self, view: &State, node: &str, skip: u64) -> pb::SyncVolumesResponse {
-        let orders = volume::orders(view, node);
-        match self {
-            Self::Hash(_) => volume_pages::orders_page(orders, skip),
-            Self::Unpaged(_) => {
-                pb::SyncVolumesResponse { orders: Some(volume_pages::unpaged(orders)), ..Default::default() }
-            }
-        }
-    }
+/// Whether the node's orders have the hash that its agent knows.
+fn are_orders_known(view: &State, node: &str, known_hash: u64) -> bool {
+    known_hash == volume_pages::orders_hash(&volume::orders(view, node))
 }
 
 /// The part of a report that the next log entry records, if any.
@@ -114,18 +92,12 @@ fn to_record(view: &State, node: &Node, mut report: StorageReport, is_last: bool
 }
 
 impl NodeStorageApi {
-    /// Waits until the node's orders differ from `known`, or its report may have another effect than in `view`.
-    async fn orders_changed(&self, mut view: State, node: &str, known: &Known) {
-        let is_enabled =
-            |view: &State| volume::node(view, node).is_some_and(|one| one.facts.has(Feature::Volumes));
+    /// Waits until the node's orders differ from those with `known_hash`.
+    async fn orders_changed(&self, mut view: State, node: &str, known_hash: u64) {
         let mut applied = self.core.node.applied();
         loop {
             let before = std::mem::replace(&mut view, self.core.node.view());
-            // A newer cluster version may keep volumes that this report has found.
-            if is_enabled(&view) != is_enabled(&before)
-                || view.settings().version != before.settings().version
-                || (view.storage_changed_since(&before) && !known.is_current(&view, node))
-            {
+            if view.storage_changed_since(&before) && !are_orders_known(&view, node, known_hash) {
                 return;
             }
             drop(before);
@@ -224,11 +196,11 @@ impl NodeStorageService for NodeStorageApi {
             classes,
             volumes,
             deleted,
-            known,
             found,
             continued,
             known_hash,
             skip,
+            ..
         } = request.into_inner();
         classes.keys().try_for_each(|class| name("classes", class).map(drop))?;
         if classes.iter().map(|(name, offer)| name.len() + offer.encoded_len()).sum::<usize>()
@@ -236,23 +208,25 @@ impl NodeStorageService for NodeStorageApi {
         {
             return Err(ApiError::new(Reason::ArgumentInvalid, "classes: larger than 64 KiB").into());
         }
-        let known = known_hash.map_or(Known::Unpaged(known), Known::Hash);
         let view = self.core.view(None).await?;
         let member = node_of(&view, &node, &agent_id)?;
+        // An older agent would take a page for all its orders, and this call does not depend on a session.
+        let Some(known_hash) = known_hash.filter(|_| member.facts.meets_floor()) else {
+            return Err(ApiError::new(Reason::WrongState, "this agent has not registered its node").into());
+        };
         let actor = Actor::Agent(member.name.clone());
         let report = StorageReport { node: node.clone(), classes, volumes, deleted, found, inventory: None };
-        let has_report = skip == 0 && member.facts.has(Feature::Volumes);
-        let change = has_report.then(|| to_record(&view, member, report, !continued)).flatten();
+        let change = (skip == 0).then(|| to_record(&view, member, report, !continued)).flatten();
         let recorded = change.is_some();
         if let Some(report) = change {
             Box::pin(self.core.submit_operation(actor, None, Action::Report(report).into())).await?;
-        } else if skip == 0 && !continued && known.is_current(&view, &node) {
-            let _unchanged = tokio::time::timeout(POLL, self.orders_changed(view, &node, &known)).await;
+        } else if skip == 0 && !continued && are_orders_known(&view, &node, known_hash) {
+            let _unchanged = tokio::time::timeout(POLL, self.orders_changed(view, &node, known_hash)).await;
         }
         let response = if continued {
             pb::SyncVolumesResponse::default()
         } else {
-            known.response(&self.core.node.view(), &node, skip)
+            volume_pages::orders_page(volume::orders(&self.core.node.view(), &node), skip)
         };
         Ok(Response::new(pb::SyncVolumesResponse { recorded, ..response }))
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quorate_base::{Timestamp, format_duration};
-use quorate_model::Feature;
 use quorate_state::{State, clock::TOLERANCE};
 use quorate_wire::{api as pb, common::duration};
 
@@ -32,15 +31,10 @@ fn describe(view: &State, now: Timestamp) -> Option<(String, Option<Duration>)> 
     let rounded = |span: Duration| format_duration(Duration::from_secs(span.as_secs()));
     let behind = view.now().since(now);
     if behind > TOLERANCE {
-        let remedy = if !view.has(Feature::ClockSteps) {
-            "correct the clock if it is wrong, or else upgrade all managers"
-        } else {
-            "synchronize the managers' clocks with NTP"
-        };
         let behind = rounded(behind);
         let problem =
             format!("its clock is {behind} behind the cluster's time, so updates and schedules wait");
-        return Some((format!("{problem}; {remedy}"), None));
+        return Some((format!("{problem}; synchronize the managers' clocks with NTP"), None));
     }
     let history = view.clock_history()?;
     let step = history.last?;
@@ -67,7 +61,7 @@ mod tests {
 
     #[test]
     fn each_stage_of_a_wrong_clock_is_reported() {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         let right = lab.now;
         let message = |lab: &Lab| describe(&lab.state, lab.now).unwrap_or_default().0;
         lab.done(Action::Tick(ClockTick {}).into()).unwrap();

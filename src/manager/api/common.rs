@@ -3,7 +3,6 @@
 pub(super) mod admission;
 pub(super) mod client_addresses;
 pub(super) mod conditions;
-pub(super) mod route_rules;
 pub(super) mod version_gate;
 pub(super) mod written;
 

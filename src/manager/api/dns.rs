@@ -6,7 +6,7 @@ mod listing;
 
 use std::time::Duration;
 
-use quorate_model::{Feature, Invalid};
+use quorate_model::Invalid;
 use quorate_state::{
     dns,
     pb::{DnsZone, DnsZoneChange, dns_operation::Action},
@@ -26,10 +26,7 @@ use crate::{
     access::principal,
     api::{
         Context,
-        common::{
-            version_gate,
-            written::{self, on_leader},
-        },
+        common::written::{self, on_leader},
     },
     core::{Core, routing::Router},
     keys,
@@ -115,7 +112,6 @@ impl DnsService for DnsApi {
         request: Request<pb::SetDnsZoneRequest>,
     ) -> Result<Response<pb::SetDnsZoneResponse>, Status> {
         keys::require_private(&self.core, None)?;
-        version_gate::reach(&self.core, Feature::DnsZones.since()).await?;
         on_leader!(self.set(request), DnsServiceClient::set_dns_zone)
     }
 
@@ -123,7 +119,6 @@ impl DnsService for DnsApi {
         &self,
         request: Request<pb::DeleteDnsZoneRequest>,
     ) -> Result<Response<pb::DeleteDnsZoneResponse>, Status> {
-        version_gate::reach(&self.core, Feature::DnsZones.since()).await?;
         on_leader!(self.delete(request), DnsServiceClient::delete_dns_zone)
     }
 }

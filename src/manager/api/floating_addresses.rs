@@ -2,7 +2,7 @@
 
 mod survey;
 
-use quorate_model::{Feature, Invalid};
+use quorate_model::Invalid;
 use quorate_state::{network::floating, pb::network_operation::Action};
 use quorate_wire::{
     api::{
@@ -19,10 +19,7 @@ use crate::{
     agents::dispatcher::Dispatcher,
     api::{
         Context,
-        common::{
-            version_gate,
-            written::{self, on_leader},
-        },
+        common::written::{self, on_leader},
     },
     core::{Core, routing::Router},
     request::{idempotency_key, invalid, leader::writes},
@@ -99,7 +96,6 @@ impl FloatingAddressService for FloatingAddressApi {
         &self,
         request: Request<pb::AddFloatingAddressRequest>,
     ) -> Result<Response<pb::AddFloatingAddressResponse>, Status> {
-        version_gate::reach(&self.core, Feature::FloatingAddresses.since()).await?;
         on_leader!(self.add(request), FloatingAddressServiceClient::add_floating_address)
     }
 
@@ -116,7 +112,6 @@ impl FloatingAddressService for FloatingAddressApi {
         &self,
         request: Request<pb::RemoveFloatingAddressRequest>,
     ) -> Result<Response<pb::RemoveFloatingAddressResponse>, Status> {
-        version_gate::reach(&self.core, Feature::FloatingAddresses.since()).await?;
         on_leader!(self.remove(request), FloatingAddressServiceClient::remove_floating_address)
     }
 }

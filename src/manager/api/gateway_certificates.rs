@@ -21,10 +21,7 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
     access::principal,
-    api::{
-        Context,
-        common::{check_roots, version_gate},
-    },
+    api::{Context, common::check_roots},
     core::{Core, routing::Router, scans},
     keys::{
         self,
@@ -176,7 +173,6 @@ impl GatewayService for GatewayApi {
         request: Request<pb::UpdateGatewayRequest>,
     ) -> Result<Response<pb::UpdateGatewayResponse>, Status> {
         keys::require_private(&self.core, None)?;
-        version_gate::require(&self.core, "ACME certificates").await?;
         let local = |body| Box::pin(self.update(body));
         let forward =
             async |channel, request| GatewayServiceClient::new(channel).update_gateway(request).await;

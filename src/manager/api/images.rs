@@ -29,10 +29,7 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
     access,
-    api::{
-        Context,
-        common::{version_gate, written},
-    },
+    api::{Context, common::written},
     blobs::{
         Blobs, digests,
         replication::Replicator,
@@ -48,7 +45,6 @@ use crate::{
     },
 };
 
-const FEATURE: &str = "uploaded images";
 /// Bounds a response. The next call lists the rest.
 const MAX_MISSING: usize = 20_000;
 
@@ -262,7 +258,6 @@ impl ImageService for ImageApi {
         &self,
         request: Request<pb::CheckImageRequest>,
     ) -> Result<Response<pb::CheckImageResponse>, Status> {
-        version_gate::require(&self.core, FEATURE).await?;
         let forward = async |channel, request| ImageServiceClient::new(channel).check_image(request).await;
         self.router.write(request, |body| self.check(body), forward).await
     }
@@ -280,7 +275,6 @@ impl ImageService for ImageApi {
         &self,
         request: Request<pb::UploadImageBlobRequest>,
     ) -> Result<Response<pb::UploadImageBlobResponse>, Status> {
-        version_gate::require(&self.core, FEATURE).await?;
         let forward =
             async |channel, request| ImageServiceClient::new(channel).upload_image_blob(request).await;
         self.router.write(request, |body| self.upload(body), forward).await
@@ -290,7 +284,6 @@ impl ImageService for ImageApi {
         &self,
         request: Request<pb::CreateImageRequest>,
     ) -> Result<Response<pb::CreateImageResponse>, Status> {
-        version_gate::require(&self.core, FEATURE).await?;
         let forward = async |channel, request| ImageServiceClient::new(channel).create_image(request).await;
         self.router.write(request, |body| self.register(body), forward).await
     }

@@ -377,7 +377,7 @@ pub(super) fn merged(
 /// Fills in the stop signals that cannot be left to the image. Must follow pinning, since it compares digests too.
 pub(super) fn settle_stop_signals(view: &State, spec: &mut JobSpec) {
     let stored = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec());
-    spec.settle_stop_signals(stored.map(AsRef::as_ref), view.settings().version);
+    spec.settle_stop_signals(stored.map(AsRef::as_ref));
 }
 
 /// The job that a request names.

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
     access::principal,
-    api::{Context, secrets},
+    api::Context,
     core::{Core, routing::Router},
     keys::{self, internal, require_private},
     request::{leader::writes, request_hash_of},
@@ -101,7 +101,6 @@ impl KeyringService for KeyringApi {
         request: Request<pb::UpdateKeyringRequest>,
     ) -> Result<Response<pb::UpdateKeyringResponse>, Status> {
         require_private(&self.core, None)?;
-        secrets::require_version(&self.core).await?;
         let local = |body| Box::pin(self.update(body));
         let forward =
             async |channel, request| KeyringServiceClient::new(channel).update_keyring(request).await;

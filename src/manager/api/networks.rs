@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{Feature, JobId, Name, Selector, network::DEFAULT_NETWORK, stack::is_labelled};
+use quorate_model::{JobId, Name, Selector, network::DEFAULT_NETWORK, stack::is_labelled};
 use quorate_state::{
     Resource as _, State, Stored,
     pb::{NetworkName, NetworkRecord, ServiceRecord, network_operation::Action},
@@ -267,10 +267,6 @@ impl NetworkService for NetworkApi {
         &self,
         request: Request<pb::UpdateNetworkSettingsRequest>,
     ) -> Result<Response<pb::UpdateNetworkSettingsResponse>, Status> {
-        // An older leader would drop the new fields of a forwarded request without noticing.
-        if request.get_ref().settings.as_ref().is_some_and(|change| change.uses_safeguards()) {
-            super::common::version_gate::reach(&self.core, Feature::NetworkSafeguards.since()).await?;
-        }
         on_leader!(self.configure(request), NetworkServiceClient::update_network_settings)
     }
 }

@@ -6,7 +6,7 @@ mod volumes;
 
 use std::sync::Arc;
 
-use quorate_model::{Feature, Name, Node, NodeId, Selector, TaskId};
+use quorate_model::{Name, Node, NodeId, Selector, TaskId};
 use quorate_state::{State, network::FailingTunnels};
 use quorate_wire::{
     api::{
@@ -22,10 +22,7 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 use crate::{
     access::can_see_task,
     agents::dispatcher::Dispatcher,
-    api::{
-        Context,
-        common::{version_gate, written::on_leader},
-    },
+    api::{Context, common::written::on_leader},
     core::{Core, pages::choices, routing::Router},
     request::{
         MAX_RESPONSE_BYTES, invalid,
@@ -177,9 +174,6 @@ impl NodeService for NodeApi {
         &self,
         request: Request<pb::DrainNodeRequest>,
     ) -> Result<Response<pb::DrainNodeResponse>, Status> {
-        if request.get_ref().move_volumes {
-            version_gate::reach(&self.core, Feature::DrainOptions.since()).await?;
-        }
         on_leader!(self.drain(request), NodeServiceClient::drain_node)
     }
 

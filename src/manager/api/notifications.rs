@@ -5,7 +5,6 @@ mod input;
 use std::{path::PathBuf, time::Duration};
 
 use quorate_base::Timestamp;
-use quorate_model::Feature;
 use quorate_pki::{keyring::DataKey, webhook::SigningSecret};
 use quorate_state::{
     Command, State,
@@ -28,10 +27,7 @@ use crate::{
     access::principal,
     api::{
         Context,
-        common::{
-            version_gate,
-            written::{self, on_leader},
-        },
+        common::written::{self, on_leader},
     },
     core::{Core, routing::Router},
     keys,
@@ -205,7 +201,6 @@ impl NotificationService for NotificationApi {
         request: Request<pb::SetNotificationTargetRequest>,
     ) -> Result<Response<pb::SetNotificationTargetResponse>, Status> {
         keys::require_private(&self.core, None)?;
-        version_gate::reach(&self.core, Feature::Notifications.since()).await?;
         on_leader!(self.set(request), NotificationServiceClient::set_notification_target)
     }
 
@@ -213,7 +208,6 @@ impl NotificationService for NotificationApi {
         &self,
         request: Request<pb::DeleteNotificationTargetRequest>,
     ) -> Result<Response<pb::DeleteNotificationTargetResponse>, Status> {
-        version_gate::reach(&self.core, Feature::Notifications.since()).await?;
         on_leader!(self.delete(request), NotificationServiceClient::delete_notification_target)
     }
 
@@ -221,7 +215,6 @@ impl NotificationService for NotificationApi {
         &self,
         request: Request<pb::TestNotificationTargetRequest>,
     ) -> Result<Response<pb::TestNotificationTargetResponse>, Status> {
-        version_gate::reach(&self.core, Feature::Notifications.since()).await?;
         let local = |body| Box::pin(self.test(body));
         let forward = async |channel, request| {
             NotificationServiceClient::new(channel).test_notification_target(request).await

@@ -18,7 +18,6 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::common::version_gate;
 use crate::{
     access::principal,
     api::Context,
@@ -74,7 +73,6 @@ impl QuotaService for QuotaApi {
         &self,
         request: Request<pb::SetQuotaRequest>,
     ) -> Result<Response<pb::SetQuotaResponse>, Status> {
-        version_gate::require(&self.core, "quotas").await?;
         let forward = async |channel, request| QuotaServiceClient::new(channel).set_quota(request).await;
         self.router.write(request, |body| self.set(body), forward).await
     }
@@ -83,7 +81,6 @@ impl QuotaService for QuotaApi {
         &self,
         request: Request<pb::DeleteQuotaRequest>,
     ) -> Result<Response<pb::DeleteQuotaResponse>, Status> {
-        version_gate::require(&self.core, "quotas").await?;
         let forward = async |channel, request| QuotaServiceClient::new(channel).delete_quota(request).await;
         self.router.write(request, |body| self.delete(body), forward).await
     }

@@ -93,7 +93,13 @@ pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
     });
     let reported =
         reported.chain(super::clock_notice::notice(core)).chain(core.backups.notice(core.name.as_str()));
-    reported.chain(super::process_notices::notices(core)).collect()
+    let below_floor = core.floor_blocked().map(|error| pb::ManagerNotice {
+        manager: core.name.to_string(),
+        topic: pb::NoticeTopic::Availability.into(),
+        words: format!("it cannot serve: {}", error.message),
+        ago: None,
+    });
+    reported.chain(below_floor).chain(super::process_notices::notices(core)).collect()
 }
 
 impl RaftApi {

@@ -20,7 +20,7 @@ pub(super) use self::objects::of_stack;
 use self::objects::{Write, Written, checked};
 use crate::{
     access::confidential,
-    api::{Context, common::version_gate},
+    api::Context,
     core::{Core, routing::Router},
     request::{MAX_RESPONSE_BYTES, leader::writes},
 };
@@ -44,10 +44,6 @@ pub(super) fn config_server(context: &Context<'_>) -> ConfigServiceServer<Secret
 }
 
 writes!(CreateConfigRequest, RotateConfigRequest, DeleteConfigRequest);
-
-pub(super) async fn require_version(core: &Core) -> Result<(), ApiError> {
-    version_gate::require(core, "secrets and configs").await
-}
 
 impl SecretApi {
     async fn secret(&self, request: pb::GetSecretRequest) -> Result<pb::GetSecretResponse, ApiError> {
@@ -79,7 +75,7 @@ macro_rules! service {
         #[quorate_service_macro::service]
         impl $service for SecretApi {
             async fn $create(&self, request: Request<pb::$Create>) -> Result<Response<pb::$Created>, Status> {
-                self.admit($kind).await?;
+                self.admit($kind)?;
                 let local = |pb::$Create { namespace, name, value, labels, request_id }| async move {
                     let write = Write { namespace, name, value, labels, request_id };
                     let Written { meta, object, revision, .. } =
@@ -91,7 +87,7 @@ macro_rules! service {
             }
 
             async fn $rotate(&self, request: Request<pb::$Rotate>) -> Result<Response<pb::$Rotated>, Status> {
-                self.admit($kind).await?;
+                self.admit($kind)?;
                 let local = |pb::$Rotate { namespace, name, value, labels, request_id }| async move {
                     let write = Write { namespace, name, value, labels, request_id };
                     let Written { meta, object, revision, unchanged, updated_jobs } =
@@ -103,7 +99,6 @@ macro_rules! service {
             }
 
             async fn $delete(&self, request: Request<pb::$Delete>) -> Result<Response<pb::$Deleted>, Status> {
-                require_version(&self.core).await?;
                 let local = |body: pb::$Delete| async move {
                     let id = DataId { kind: $kind, namespace: &body.namespace, name: &body.name };
                     let revision = self.delete(id, &body.request_id).await?;

@@ -2,7 +2,7 @@
 
 mod settings;
 
-use quorate_model::{Feature, Invalid, Name};
+use quorate_model::{Invalid, Name};
 use quorate_orchestrator::source::{Detail, describe};
 use quorate_state::{
     State,
@@ -23,10 +23,7 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 use crate::{
     api::{
         Context,
-        common::{
-            version_gate,
-            written::{self, on_leader},
-        },
+        common::written::{self, on_leader},
     },
     core::{Core, routing::Router},
     keys,
@@ -153,7 +150,6 @@ impl SourceService for SourceApi {
         request: Request<pb::CreateSourceRequest>,
     ) -> Result<Response<pb::CreateSourceResponse>, Status> {
         keys::require_private(&self.core, None)?;
-        version_gate::reach(&self.core, settings::version_to_create(request.get_ref())).await?;
         on_leader!(self.create(request), SourceServiceClient::create_source)
     }
 
@@ -162,7 +158,6 @@ impl SourceService for SourceApi {
         request: Request<pb::UpdateSourceRequest>,
     ) -> Result<Response<pb::UpdateSourceResponse>, Status> {
         keys::require_private(&self.core, None)?;
-        version_gate::reach(&self.core, settings::version_to_update(request.get_ref())).await?;
         on_leader!(self.update(request), SourceServiceClient::update_source)
     }
 
@@ -170,7 +165,6 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::SyncSourceRequest>,
     ) -> Result<Response<pb::SyncSourceResponse>, Status> {
-        version_gate::reach(&self.core, Feature::Sources.since()).await?;
         on_leader!(self.sync(request), SourceServiceClient::sync_source)
     }
 
@@ -178,7 +172,6 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::ApproveSourceRequest>,
     ) -> Result<Response<pb::ApproveSourceResponse>, Status> {
-        version_gate::reach(&self.core, Feature::SelectiveDeploys.since()).await?;
         on_leader!(self.approve(request), SourceServiceClient::approve_source)
     }
 
@@ -186,7 +179,6 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::PauseSourceRequest>,
     ) -> Result<Response<pb::PauseSourceResponse>, Status> {
-        version_gate::reach(&self.core, Feature::Sources.since()).await?;
         on_leader!(self.pause(request), SourceServiceClient::pause_source)
     }
 
@@ -194,7 +186,6 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::ResumeSourceRequest>,
     ) -> Result<Response<pb::ResumeSourceResponse>, Status> {
-        version_gate::reach(&self.core, Feature::Sources.since()).await?;
         on_leader!(self.resume(request), SourceServiceClient::resume_source)
     }
 
@@ -202,7 +193,6 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::DeleteSourceRequest>,
     ) -> Result<Response<pb::DeleteSourceResponse>, Status> {
-        version_gate::reach(&self.core, Feature::Sources.since()).await?;
         on_leader!(self.delete(request), SourceServiceClient::delete_source)
     }
 }

@@ -7,7 +7,6 @@ mod fingerprints;
 mod images;
 mod input;
 mod job_health;
-mod moved_routes;
 mod operations;
 mod origin;
 mod prepare;
@@ -17,22 +16,21 @@ mod revisions;
 mod rollback;
 mod sources;
 mod status;
-mod stepwise;
 mod survey;
 mod takeover;
 mod update_images;
 
 use futures::FutureExt as _;
-use quorate_model::Feature;
+use quorate_model::{BelowFloor, job::SERVICE_LABEL};
 use quorate_wire::{
     api::{
         self as pb,
         stack_service_client::StackServiceClient,
         stack_service_server::{StackService, StackServiceServer},
     },
-    status::ApiError,
+    status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip, metadata::MetadataMap};
 
 use crate::{
     api::{
@@ -41,7 +39,7 @@ use crate::{
     },
     keys,
     request::{
-        MAX_RESPONSE_BYTES,
+        MAX_RESPONSE_BYTES, has_user_agent_below_floor,
         leader::{LeaderRequest, writes},
         output::ResponseStream,
     },
@@ -71,22 +69,32 @@ impl LeaderRequest for pb::ListStackBackupsRequest {
 
 impl JobApi {
     /// The checks that must pass before a stack is forwarded to the leader.
-    async fn admit_stack(&self, spec: Option<&pb::StackSpec>) -> Result<(), ApiError> {
+    async fn admit_stack(
+        &self,
+        metadata: &MetadataMap,
+        spec: Option<&pb::StackSpec>,
+    ) -> Result<(), ApiError> {
+        if spec.is_some_and(|spec| is_converted_below_floor(metadata, spec)) {
+            // An older client takes `UNSUPPORTED` and `CLUSTER_TOO_OLD` for a reason to try another way.
+            return Err(ApiError::new(Reason::WrongState, BelowFloor::Client.to_string()));
+        }
         if spec.is_some_and(|spec| !spec.secrets.is_empty()) {
             keys::require_private(&self.core, None)?;
-        }
-        version_gate::require(&self.core, "stacks").await?;
-        if spec.is_some_and(input::needs_stored_stacks) {
-            version_gate::reach(&self.core, Feature::Stacks.since()).await?;
-        }
-        if spec.is_some_and(|spec| spec.base_revision.is_some()) {
-            version_gate::reach(&self.core, Feature::SelectiveDeploys.since()).await?;
         }
         for job in spec.map(|spec| spec.jobs.as_slice()).unwrap_or_default() {
             version_gate::check(&self.core, Some(job)).await?;
         }
         Ok(())
     }
+}
+
+/// Whether a release below the version floor has converted the stack from Compose files. Its jobs would replace the tasks
+/// of unchanged services.
+fn is_converted_below_floor(metadata: &MetadataMap, spec: &pb::StackSpec) -> bool {
+    let is_converted = spec.jobs.iter().any(|job| job.labels.contains_key(SERVICE_LABEL));
+    // A third-party program may pass on what `PlanComposeFile` has returned, which has one of these.
+    let has_newer_fields = !spec.fingerprints.is_empty() || spec.base_revision.is_some();
+    has_user_agent_below_floor(metadata) && is_converted && !has_newer_fields
 }
 
 #[quorate_service_macro::service]
@@ -125,7 +133,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::PlanStackRequest>,
     ) -> Result<Response<pb::PlanStackResponse>, Status> {
-        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        self.admit_stack(request.metadata(), request.get_ref().spec.as_ref()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -148,8 +156,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::TakeOverStackRequest>,
     ) -> Result<Response<Self::TakeOverStackStream>, Status> {
-        version_gate::reach(&self.core, Feature::Takeovers.since()).await?;
-        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        self.admit_stack(request.metadata(), request.get_ref().spec.as_ref()).await?;
         Box::pin(self.relays.take_over(request, |body| self.check_takeover_step(body).boxed())).await
     }
 
@@ -255,7 +262,6 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::RollbackStackRequest>,
     ) -> Result<Response<pb::RollbackStackResponse>, Status> {
-        version_gate::reach(&self.core, Feature::Stacks.since()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -273,7 +279,6 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::UpdateStackImagesRequest>,
     ) -> Result<Response<pb::UpdateStackImagesResponse>, Status> {
-        version_gate::reach(&self.core, Feature::SelectiveDeploys.since()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -291,7 +296,6 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::BackupStackRequest>,
     ) -> Result<Response<pb::BackupStackResponse>, Status> {
-        version_gate::reach(&self.core, Feature::StackBackups.since()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -309,8 +313,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::ListStackBackupsRequest>,
     ) -> Result<Response<pb::ListStackBackupsResponse>, Status> {
-        version_gate::reach(&self.core, Feature::StackBackups.since()).await?;
-        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        self.admit_stack(request.metadata(), request.get_ref().spec.as_ref()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -324,8 +327,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::RestoreStackRequest>,
     ) -> Result<Response<pb::RestoreStackResponse>, Status> {
-        version_gate::reach(&self.core, Feature::StackBackups.since()).await?;
-        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        self.admit_stack(request.metadata(), request.get_ref().spec.as_ref()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -343,12 +345,38 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::ApplyStackRequest>,
     ) -> Result<Response<pb::ApplyStackResponse>, Status> {
-        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        self.admit_stack(request.metadata(), request.get_ref().spec.as_ref()).await?;
         let forward = async |channel, request| StackServiceClient::new(channel).apply_stack(request).await;
         let id = request.get_ref().request_id.clone();
         self.router
             .write(request, |body| self.apply_whole(body).boxed(), forward)
             .await
             .map_err(with_request_id(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_stack_that_an_older_release_has_converted_is_refused() {
+        let is_refused = |user_agent: &str, spec: &pb::StackSpec| {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("user-agent", user_agent.parse().unwrap());
+            is_converted_below_floor(&metadata, spec)
+        };
+        let mut spec = pb::StackSpec { jobs: vec![pb::JobSpec::default()], ..Default::default() };
+        assert!(!is_refused("tonic/0.14.9", &spec), "a program's own jobs");
+
+        spec.jobs[0].labels.insert(SERVICE_LABEL.to_owned(), "web".to_owned());
+        assert!(is_refused("tonic/0.14.9", &spec));
+        for other in ["tonic/0.14.12", "grpc-go/1.70.0", "deployer tonic/0.14.9"] {
+            assert!(!is_refused(other, &spec), "{other}");
+        }
+
+        assert!(!is_refused("tonic/0.14.9", &pb::StackSpec { base_revision: Some(1), ..spec.clone() }));
+        spec.fingerprints.entry("web".to_owned()).or_default();
+        assert!(!is_refused("tonic/0.14.9", &spec));
     }
 }

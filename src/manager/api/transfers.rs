@@ -1,18 +1,12 @@
 //! `TransferService`
 
-use quorate_model::Feature;
 use quorate_wire::api::{
     self as pb,
     transfer_service_server::{TransferService, TransferServiceServer},
 };
 use tonic::{Request, Response, Status, Streaming, codec::CompressionEncoding::Gzip};
 
-use crate::{
-    api::{Context, common::version_gate},
-    core::Core,
-    relay::Relays,
-    request::output::ResponseStream,
-};
+use crate::{api::Context, core::Core, relay::Relays, request::output::ResponseStream};
 
 /// Implements `TransferService`.
 pub(super) struct TransferApi {
@@ -34,7 +28,6 @@ impl TransferService for TransferApi {
         &self,
         request: Request<pb::DownloadFilesRequest>,
     ) -> Result<Response<Self::DownloadFilesStream>, Status> {
-        version_gate::reach(&self.core, Feature::FileTransfers.since()).await?;
         self.relays.download(request).await
     }
 
@@ -42,7 +35,6 @@ impl TransferService for TransferApi {
         &self,
         request: Request<Streaming<pb::UploadFilesRequest>>,
     ) -> Result<Response<Self::UploadFilesStream>, Status> {
-        version_gate::reach(&self.core, Feature::FileTransfers.since()).await?;
         self.relays.upload(request).await
     }
 }

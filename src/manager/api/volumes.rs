@@ -10,7 +10,7 @@ mod transfers;
 use std::time::Duration;
 
 use quorate_model::{
-    Feature, InvalidList, Name, Selector, VolumeOptions,
+    InvalidList, Name, Selector, VolumeOptions,
     volume::{MAX_ID, MAX_NAME, check_name, check_options},
 };
 use quorate_state::{
@@ -34,10 +34,7 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use self::describe::describer;
 use crate::{
-    api::{
-        Context,
-        common::{version_gate, written},
-    },
+    api::{Context, common::written},
     core::{Core, routing::Router},
     relay::copies::Copies,
     request::{
@@ -82,10 +79,9 @@ impl LeaderRequest for pb::ListVolumeBackupsRequest {
     }
 }
 
-/// Serves a request that needs cluster version 3 on the leader.
-macro_rules! on_current_leader {
+/// Serves a request on the leader.
+macro_rules! on_leader {
     ($api:ident.$local:ident($request:ident), $call:ident) => {{
-        version_gate::reach(&$api.core, Feature::VolumeCopies.since()).await?;
         let forward = async |channel, request| VolumeServiceClient::new(channel).$call(request).await;
         $api.router.write($request, |body| $api.$local(body), forward).await
     }};
@@ -204,7 +200,6 @@ impl VolumeService for VolumeApi {
         &self,
         request: Request<pb::CreateVolumeRequest>,
     ) -> Result<Response<pb::CreateVolumeResponse>, Status> {
-        version_gate::require(&self.core, "cluster volumes").await?;
         let forward = async |channel, request| VolumeServiceClient::new(channel).create_volume(request).await;
         self.router.write(request, |body| self.create(body), forward).await
     }
@@ -213,7 +208,6 @@ impl VolumeService for VolumeApi {
         &self,
         request: Request<pb::DeleteVolumeRequest>,
     ) -> Result<Response<pb::DeleteVolumeResponse>, Status> {
-        version_gate::require(&self.core, "cluster volumes").await?;
         let forward = async |channel, request| VolumeServiceClient::new(channel).delete_volume(request).await;
         self.router.write(request, |body| self.delete(body), forward).await
     }
@@ -316,44 +310,42 @@ impl VolumeService for VolumeApi {
         &self,
         request: Request<pb::MoveVolumeRequest>,
     ) -> Result<Response<pb::MoveVolumeResponse>, Status> {
-        on_current_leader!(self.start_move(request), move_volume)
+        on_leader!(self.start_move(request), move_volume)
     }
 
     async fn promote_volume(
         &self,
         request: Request<pb::PromoteVolumeRequest>,
     ) -> Result<Response<pb::PromoteVolumeResponse>, Status> {
-        on_current_leader!(self.promote(request), promote_volume)
+        on_leader!(self.promote(request), promote_volume)
     }
 
     async fn accept_volume(
         &self,
         request: Request<pb::AcceptVolumeRequest>,
     ) -> Result<Response<pb::AcceptVolumeResponse>, Status> {
-        version_gate::reach(&self.core, Feature::DataLoss.since()).await?;
-        let forward = async |channel, request| VolumeServiceClient::new(channel).accept_volume(request).await;
-        self.router.write(request, |body| self.accept(body), forward).await
+        on_leader!(self.accept(request), accept_volume)
     }
 
     async fn backup_volume(
         &self,
         request: Request<pb::BackupVolumeRequest>,
     ) -> Result<Response<pb::BackupVolumeResponse>, Status> {
-        on_current_leader!(self.start_backup(request), backup_volume)
+        on_leader!(self.start_backup(request), backup_volume)
     }
 
     async fn list_volume_backups(
         &self,
         request: Request<pb::ListVolumeBackupsRequest>,
     ) -> Result<Response<pb::ListVolumeBackupsResponse>, Status> {
-        on_current_leader!(self.backups(request), list_volume_backups)
+        on_leader!(self.backups(request), list_volume_backups)
     }
 
     async fn restore_volume(
         &self,
         request: Request<pb::RestoreVolumeRequest>,
     ) -> Result<Response<pb::RestoreVolumeResponse>, Status> {
-        on_current_leader!(self.start_restore(request), restore_volume)
+        on_leader!(self.start_restore(request), restore_volume)
     }
 
     async fn list_volume_transfers(
@@ -367,14 +359,14 @@ impl VolumeService for VolumeApi {
         &self,
         request: Request<pb::CancelVolumeTransferRequest>,
     ) -> Result<Response<pb::CancelVolumeTransferResponse>, Status> {
-        on_current_leader!(self.cancel(request), cancel_volume_transfer)
+        on_leader!(self.cancel(request), cancel_volume_transfer)
     }
 
     async fn set_volume_policy(
         &self,
         request: Request<pb::SetVolumePolicyRequest>,
     ) -> Result<Response<pb::SetVolumePolicyResponse>, Status> {
-        on_current_leader!(self.set_policy(request), set_volume_policy)
+        on_leader!(self.set_policy(request), set_volume_policy)
     }
 
     async fn list_volume_policies(
@@ -388,6 +380,6 @@ impl VolumeService for VolumeApi {
         &self,
         request: Request<pb::DeleteVolumePolicyRequest>,
     ) -> Result<Response<pb::DeleteVolumePolicyResponse>, Status> {
-        on_current_leader!(self.delete_policy(request), delete_volume_policy)
+        on_leader!(self.delete_policy(request), delete_volume_policy)
     }
 }

@@ -4,6 +4,7 @@ use quorate_base::{Rng, tasks::TaskGroup, time::Clock};
 use quorate_model::{ClusterVersion, RaftId};
 use quorate_pki::Security;
 use quorate_raft::{Advertised, MemberStatus, Node, RaftConfig, Setup};
+use quorate_state::{Actor, Command, Envelope};
 use quorate_storage::{LogOptions, MemoryDisk, Storage};
 
 use super::{Core, key_store::KeyStore};
@@ -20,7 +21,7 @@ pub(crate) fn member(id: u64) -> MemberStatus {
         api_addr: String::new(),
         agent_addr: String::new(),
         version: String::new(),
-        supports: ClusterVersion::V1,
+        supports: ClusterVersion::NEWEST,
         voter: true,
         to_vote: false,
         replaces: None,
@@ -29,13 +30,25 @@ pub(crate) fn member(id: u64) -> MemberStatus {
     }
 }
 
-/// Starts a single-manager cluster and waits for it to lead.
+/// Starts a single-manager cluster at the newest version, and waits for it to lead.
 pub(crate) async fn alone(group: &TaskGroup) -> Core {
-    alone_with(&MemoryDisk::new(), group).await
+    let core = alone_below_floor(group).await;
+    let raise = Envelope {
+        proposed_at: core.clock.now(),
+        fence: None,
+        actor: Actor::Manager(core.name.clone()),
+        request: None,
+        trace: None,
+        audit: None,
+        command: Command::RaiseVersion { version: ClusterVersion::NEWEST },
+    };
+    core.node.propose(vec![raise]).await.expect("the version is raised");
+    core
 }
 
-/// Starts a single-manager cluster on an existing disk.
-pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
+/// Like [`alone`], at the version of a new cluster.
+pub(crate) async fn alone_below_floor(group: &TaskGroup) -> Core {
+    let disk = &MemoryDisk::new();
     let mut rng = Rng::seeded(1);
     let opened = Storage::open_memory(disk, "m1", LogOptions::default(), &mut rng).expect("a store");
     // Nobody else dials it: the address is only a name.

@@ -378,14 +378,31 @@ async fn result_after_others(response: Response, hold: Option<Hold<'_>>) -> Resu
 /// Checks a command against the cluster version and the caller's permissions.
 fn check(view: &State, envelope: &mut Envelope) -> Result<(), Rejection> {
     // A manager that does not support the command would halt or diverge when applying it.
-    view.allows(&envelope.command)?;
-    if view.settings().version == ClusterVersion::V1 {
+    let version = view.settings().version;
+    if version < ClusterVersion::FLOOR {
+        if !leads_to_floor(&envelope.command) {
+            return Err(Rejection::NeedsVersion { needs: ClusterVersion::FLOOR, version });
+        }
+        // Not every version below the floor has an audit log.
         envelope.audit = None;
     }
+    view.allows(&envelope.command)?;
     // Handlers check earlier. Checking here too means that none can forget.
     let Command::ApplyJob { spec, .. } = &envelope.command else { return Ok(()) };
     access::check_spec(view, spec)
         .map_err(|denied| Rejection::new(ErrorKind::PermissionDenied, denied.message))
+}
+
+/// Whether a command is needed to form a cluster or to raise its version. Every version has these.
+fn leads_to_floor(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::UpdateSettings { .. }
+            | Command::InitCluster { .. }
+            | Command::UpsertManager { .. }
+            | Command::RemoveManager { .. }
+            | Command::RaiseVersion { .. }
+    )
 }
 
 #[cfg(test)]

@@ -249,7 +249,7 @@ impl Router {
         // Boxed, so that it does not enlarge the future of every write.
         match Box::pin(self.core.proposer.submit(access::principal(), None, command, EVENT_BYTES)).await {
             Ok(_) => access::mark_started(),
-            // Cluster version 1 has no audit log.
+            // A manager must be removable below the version floor. The outcome is recorded once that is reached.
             Err(WriteError::Rejected(Rejection::NeedsVersion { .. })) => {}
             // The call itself has certainly not run.
             Err(WriteError::Unknown) => return Err(self.core.no_leader()),

@@ -15,7 +15,7 @@ use std::{
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use instant_acme::{Account, ChallengeType};
 use quorate_base::{TaskGroup, TaskKind};
-use quorate_model::{Feature, Term};
+use quorate_model::Term;
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Actor, Command, State,
@@ -266,15 +266,12 @@ impl Duty {
         step: Step,
         retry_after: Duration,
     ) -> Result<(), Error> {
-        let mut progress = AcmeProgress {
+        let progress = AcmeProgress {
             host: host.to_owned(),
             directory: settings.directory.clone(),
             step: Some(step),
-            retry_after_ms: 0,
+            retry_after_ms: u64::try_from(retry_after.as_millis())?,
         };
-        if self.core.node.view().has(Feature::RenewalSchedules) {
-            progress.retry_after_ms = u64::try_from(retry_after.as_millis())?;
-        }
         self.submit(Action::Progress(progress)).await
     }
 

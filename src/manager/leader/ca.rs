@@ -6,7 +6,7 @@ use quorate_base::{
     Timestamp,
     tasks::{TaskGroup, TaskKind},
 };
-use quorate_model::{Feature, Term};
+use quorate_model::Term;
 use quorate_pki::Tls;
 use quorate_state::{
     Actor, Resource as _, State,
@@ -55,7 +55,6 @@ async fn pass(core: &Core, tls: &Tls, term: Term) -> Result<(), ApiError> {
     let members = core.node.status().members.into_iter().map(|member| member.name).collect();
     let operations = match view.authority() {
         Some(ca) => plan(&view, ca, &members, view.planning_time(core.clock.now())),
-        None if !view.has(Feature::CertificateAuthority) => Vec::new(),
         None => vec![import(core, tls).await?],
     };
     for operation in operations {

@@ -8,7 +8,7 @@ use quorate_base::{
     Timestamp,
     tasks::{TaskGroup, TaskKind},
 };
-use quorate_model::{Feature, Term};
+use quorate_model::Term;
 use quorate_state::{
     State,
     clock::TOLERANCE,
@@ -34,12 +34,6 @@ pub(super) fn start(core: &Core, term: Term, group: &TaskGroup) {
 }
 
 async fn run(core: Core, term: Term) -> Result<(), WriteError> {
-    let mut applied = core.node.applied();
-    while !core.node.view().has(Feature::ClockSteps) {
-        if applied.changed().await.is_err() {
-            return Ok(());
-        }
-    }
     loop {
         // The view is read first, so that a pause between the two cannot make the clock seem behind.
         let action = plan(&core.node.view(), core.clock.now(), |time| core.node.quorum_shows(time));
@@ -90,7 +84,7 @@ mod tests {
     }
 
     fn cluster() -> Lab {
-        let mut lab = Lab { now: second(0), ..Lab::newest() };
+        let mut lab = Lab { now: second(0), ..Lab::new() };
         lab.done(TICK.into()).unwrap();
         lab
     }

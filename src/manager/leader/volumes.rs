@@ -13,7 +13,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate_base::{TaskGroup, TaskKind, sync::lock};
-use quorate_model::{Feature, NodeId, Term};
+use quorate_model::{NodeId, Term};
 use quorate_orchestrator::volumes::{
     Moment, protected,
     standby::{confirmations::LastConfirmed, lag::PLAN_INTERVAL},
@@ -96,9 +96,6 @@ fn last_confirmed(duty: &Duty, view: &State, at: Moment, witness: NodeId, home: 
 
 /// Starts whatever is due.
 fn plan(duty: &Arc<Duty>, view: &State) {
-    if !view.has(Feature::VolumeCopies) {
-        return;
-    }
     let at = duty.moment();
     let confirmed = |witness, home| last_confirmed(duty, view, at, witness, home);
     let orders = lock(&duty.runner).plan_copies(view, at, &confirmed);

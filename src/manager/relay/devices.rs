@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Feature, Node, NodeStatus};
+use quorate_model::{Node, NodeStatus};
 use quorate_state::{
     Actor, State,
     pb::{DeviceOperation, DevicePath},
@@ -37,7 +37,7 @@ pub(crate) async fn changes(
     view: &State,
     paths: BTreeSet<String>,
 ) -> Vec<DevicePath> {
-    if paths.is_empty() || !view.has(Feature::Devices) {
+    if paths.is_empty() {
         return Vec::new();
     }
     let mut asked = locate::nodes(view);

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{
     Placed, Relays, STALL_TIMEOUT,
     forward::{StreamKind, first_message, may_have_run},
-    node_permit, require_current_agent, running, signal_name,
+    node_permit, running, signal_name,
 };
 use crate::{
     access,
@@ -232,7 +232,7 @@ fn check_main_process(start: &pb::ExecStart) -> Result<(), ApiError> {
     }
 }
 
-/// Refuses the options that the task's runtime or agent would ignore.
+/// Refuses the options that the task's runtime would ignore.
 fn check_support(view: &State, placed: &Placed, start: &pb::ExecStart) -> Result<(), ApiError> {
     let is_process = view.spec_of(&placed.task).is_some_and(|spec| spec.has_runtime(RuntimeKind::Process));
     if start.main_process && is_process {
@@ -252,9 +252,6 @@ fn check_support(view: &State, placed: &Placed, start: &pb::ExecStart) -> Result
     for (path, is_set) in [("start.detach", start.detach), ("start.privileged", start.privileged)] {
         if is_set && is_process {
             return Err(wrong(path, "the process runtime does not support it"));
-        }
-        if is_set {
-            require_current_agent(view, placed, "run a detached or privileged command")?;
         }
     }
     Ok(())

@@ -25,9 +25,7 @@ const MAX_NODES: usize = 64;
 impl Relays {
     /// Whether each of `nodes` reports that it lacks the image. One that cannot tell may have it.
     pub(super) async fn is_on_no_node(&self, nodes: &[&Node], spec: &JobSpec, image: &str) -> bool {
-        let can_ask_all =
-            (1..=MAX_NODES).contains(&nodes.len()) && nodes.iter().all(|node| node.facts.prepares());
-        if !can_ask_all {
+        if !(1..=MAX_NODES).contains(&nodes.len()) {
             return false;
         }
         let task = bare_task(spec, image);
@@ -49,7 +47,7 @@ impl Relays {
         let copies = Copies { core: self.core.clone(), dispatcher: self.dispatcher.clone() };
         let mut asked = FuturesUnordered::new();
         let deadline = self.core.clock.monotonic().saturating_add(self.core.at_most(TIMEOUT) / 2);
-        for node in view.nodes().filter(|node| node.takes_tasks() && node.facts.prepares()).take(MAX_NODES) {
+        for node in view.nodes().filter(|node| node.takes_tasks()).take(MAX_NODES) {
             asked.push(images_on(&copies, node, images, deadline).boxed());
         }
         let mut found = BTreeSet::new();

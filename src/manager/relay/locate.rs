@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{FutureExt as _, future::join_all};
-use quorate_model::{Feature, Name, Node, RuntimeKind};
+use quorate_model::{Name, Node, RuntimeKind};
 use quorate_state::State;
 use quorate_wire::agent::{LocateOrder, LocatedData, relay_order::Order, relay_request::Body};
 
@@ -41,8 +41,7 @@ pub(crate) fn runs_containers(node: &&Node) -> bool {
 
 /// The nodes that can be asked. One that is down is included, so that its silence is reported.
 pub(crate) fn nodes(view: &State) -> Vec<&Node> {
-    let nodes = view.nodes().map(|node| &**node).filter(runs_containers);
-    nodes.filter(|node| view.has(Feature::DataRecords) && node.facts.has(Feature::DataRecords)).collect()
+    view.nodes().map(|node| &**node).filter(runs_containers).collect()
 }
 
 pub(super) async fn ask_all(

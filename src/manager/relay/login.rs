@@ -30,7 +30,7 @@ impl Relays {
         }
         let order = ResolveOrder { login_at, registry_secret: request.login, ..ResolveOrder::default() };
         let view = self.core.node.view();
-        let nodes = self.connected(&candidates(&view, &order, &Placement::default())).await;
+        let nodes = self.connected(&candidates(&view, &Placement::default())).await;
         let mut response =
             CheckRegistryLoginResponse { meta: Some(self.core.meta(&view)), ..Default::default() };
         let Some(node) = nodes.first() else {

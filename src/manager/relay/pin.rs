@@ -14,7 +14,7 @@ use futures::{
     future::{join_all, select_ok},
 };
 use quorate_model::{
-    ContainerSpec, Feature, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus, Placement, RuntimeKind,
+    ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus, Placement, RuntimeKind,
     image::PREFIX,
     task::{MAX_REASON, cut},
 };
@@ -193,7 +193,7 @@ impl Relays {
             return Ok(());
         }
         if container.pull == ImagePull::Never {
-            let nodes = candidates(view, &ResolveOrder::default(), &spec.placement);
+            let nodes = candidates(view, &spec.placement);
             let is_gone = self.is_on_no_node(&nodes, spec, &image).await;
             return if is_gone {
                 Err("no node has it, and its pull policy is never".to_owned())
@@ -207,7 +207,7 @@ impl Relays {
             registry_secret: login.map_err(|error| error.to_string())?,
             ..Default::default()
         };
-        let mut candidates = candidates(view, &order, &spec.placement);
+        let mut candidates = candidates(view, &spec.placement);
         // The nodes that have run the job are the most likely to have the image still.
         let job = view.job_named(&spec.namespace, &spec.name);
         let hosts: BTreeSet<NodeId> =
@@ -231,7 +231,7 @@ impl Relays {
         order: ResolveOrder,
         placement: &Placement,
     ) -> Result<Option<ResolvedImage>, String> {
-        let candidates = candidates(view, &order, placement);
+        let candidates = candidates(view, placement);
         let needed = candidates.len().min(AGREEING_NODES);
         let nodes = self.connected(&candidates).await;
         if nodes.is_empty() {
@@ -296,12 +296,11 @@ impl Relays {
 }
 
 /// The nodes that could run a task with the image, and so can be asked about it.
-pub(super) fn candidates<'a>(view: &'a State, order: &ResolveOrder, placement: &Placement) -> Vec<&'a Node> {
+pub(super) fn candidates<'a>(view: &'a State, placement: &Placement) -> Vec<&'a Node> {
     let could_run = |node: &&Node| {
         node.status == NodeStatus::Ready
             && node.eligible
             && node.facts.runtimes.contains_key(&RuntimeKind::Docker)
-            && (order.registry_secret.is_empty() || node.facts.has(Feature::RegistrySecrets))
             && placement.violated_by(node).is_none()
     };
     view.nodes().map(|node| &**node).filter(could_run).collect()

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{
     Placed, Relays, STALL_TIMEOUT,
     forward::{StreamKind, first_message},
-    node_permit, overloaded, require_current_agent, running,
+    node_permit, overloaded, running,
 };
 use crate::{
     access,
@@ -112,7 +112,6 @@ fn reachable(view: &State, text: &str) -> Result<Placed, ApiError> {
     let start = pb::ForwardPortStart { task: task.to_string(), ..Default::default() };
     let request = pb::ForwardPortRequest { body: Some(forward_port_request::Body::Start(start)) };
     access::authorize_step(view, "TaskService/ForwardPort", request.encode_to_vec(), "")?;
-    require_current_agent(view, &placed, "forward ports")?;
     Ok(placed)
 }
 

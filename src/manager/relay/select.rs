@@ -263,7 +263,7 @@ fn has_live(view: &State, job: JobId) -> bool {
     view.tasks_of(job).any(|t| !t.status.state.is_terminal())
 }
 
-/// Checks that the task has the container. An older agent would ignore the name.
+/// Checks that the task has the container.
 pub(super) fn check_container(view: &State, task: &Task, name: &str) -> Result<(), ApiError> {
     let Some(spec) = view.spec_of(task) else { return Ok(()) };
     group::select(&spec.containers, name).map(drop).map_err(|why| invalid(Invalid::new("container", why)))

@@ -22,7 +22,7 @@ use crate::{
         admin,
         front::Front,
         gate::Gate,
-        guard, health, http,
+        guard, health, hold, http,
         intake::{self, MAX_AGENT_MESSAGE},
         port_use, rpc,
     },
@@ -68,8 +68,9 @@ pub(super) async fn serve(
         admin_address: config.admin.advertised(listeners.admin.local_addr()),
         calls,
     };
+    let api = hold::until_floor(api::routes(&context), core.clone());
     // Without the health service, whose checks never stop.
-    let api = port_use::reported(api::routes(&context), core.node.clone())
+    let api = port_use::reported(api, core.node.clone())
         .add_service(health_service.accept_compressed(Gzip))
         .add_service(reflection.accept_compressed(Gzip))
         .add_service(alpha_reflection.accept_compressed(Gzip));

@@ -9,7 +9,7 @@ use quorate_methods::services;
 use quorate_raft::{Impairment, Leadership, Node};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
-use crate::core::Core;
+use crate::core::{Core, floor};
 
 /// Health service name that is serving when this manager can serve stale reads.
 pub(crate) const READ: &str = "quorate.read";
@@ -21,6 +21,8 @@ pub(crate) const LEADER: &str = "quorate.leader";
 pub(crate) struct Readiness {
     /// It belongs to a cluster and has applied its first entries.
     pub(crate) joined: bool,
+    /// The cluster has reached the version floor.
+    pub(crate) at_floor: bool,
     /// It knows a leader.
     pub(crate) has_leader: bool,
     /// It is the leader.
@@ -35,8 +37,10 @@ impl Readiness {
     /// Derives readiness from the Raft node.
     #[must_use]
     pub(crate) fn of(node: &Node, now: &Leadership, stopping: bool) -> Self {
+        let view = node.view();
         Self {
-            joined: node.view().cluster().is_some(),
+            joined: view.cluster().is_some(),
+            at_floor: floor::is_reached(&view),
             has_leader: now.me || now.leader.is_some(),
             is_leader: now.me,
             // The leadership is more recent than the sample.
@@ -45,10 +49,15 @@ impl Readiness {
         }
     }
 
+    /// Whether it has a state that it can serve.
+    fn has_state(self) -> bool {
+        self.joined && self.at_floor
+    }
+
     /// Whether it can serve every call.
     #[must_use]
     pub(crate) fn ready(self) -> bool {
-        self.joined && self.has_leader && self.impairment.is_none() && !self.stopping
+        self.has_state() && self.has_leader && self.impairment.is_none() && !self.stopping
     }
 
     /// A short reason for probe responses.
@@ -58,6 +67,7 @@ impl Readiness {
             Self { stopping: true, .. } => "stopping",
             Self { joined: false, .. } => "not joined to a cluster yet",
             Self { has_leader: false, .. } => "no leader is known",
+            Self { at_floor: false, .. } => "the cluster version is too old: see quorate cluster status",
             Self { impairment: Some(Impairment::Lagging), .. } => "not applying what the leader commits",
             Self { impairment: Some(Impairment::WritesStalled), .. } => "writes do not commit",
             Self { .. } => "ready",
@@ -91,9 +101,9 @@ pub(crate) fn follow(core: &Core, reporter: HealthReporter, group: &TaskGroup) {
             if stopping {
                 return Ok::<(), std::convert::Infallible>(());
             }
-            // New revisions affect readiness only until the manager has joined.
+            // New revisions affect readiness only until the manager has a state to serve.
             let joining = async {
-                if readiness.joined {
+                if readiness.has_state() {
                     std::future::pending::<()>().await;
                 }
                 let _stopped = applied.changed().await;
@@ -115,6 +125,6 @@ async fn report(reporter: &HealthReporter, readiness: Readiness) {
     for name in [""].into_iter().chain(services()) {
         reporter.set_service_status(name, status(readiness.ready())).await;
     }
-    reporter.set_service_status(READ, status(readiness.joined && !readiness.stopping)).await;
+    reporter.set_service_status(READ, status(readiness.has_state() && !readiness.stopping)).await;
     reporter.set_service_status(LEADER, status(readiness.is_leader && readiness.ready())).await;
 }

@@ -68,9 +68,7 @@ fn notify(sessions: &Sessions, event: &Event, before: Option<&State>, after: &St
                 handle.record_outdated.notify_one();
             }
         }
-        // The cluster version may have risen, which lets sessions store deferred facts.
-        Object::Settings(_) => sessions.values().for_each(|handle| handle.record_outdated.notify_one()),
-        Object::Job(_) | Object::Manager(_) | Object::Resource(_) => {}
+        Object::Job(_) | Object::Manager(_) | Object::Resource(_) | Object::Settings(_) => {}
     }
 }
 

@@ -123,7 +123,7 @@ impl Holder {
             ),
             duplicate: true,
             older_state: false,
-            // An older agent sends no boot ID. Assume the case in which fewer containers are stopped.
+            // An agent may be unable to read its boot ID. Assume the case in which fewer containers are stopped.
             same_machine: self.boot_id.is_empty() || self.boot_id == hello.boot_id,
         }
     }

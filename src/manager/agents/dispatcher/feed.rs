@@ -10,7 +10,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost::Message as _;
 use quorate_model::{Name, NodeId, Task, TaskId, TaskState};
 use quorate_state::State;
 use quorate_wire::agent::{self as pb, Wanted, member_hash};
@@ -75,13 +74,13 @@ pub(super) struct Feed {
 
 impl Feed {
     /// Starts with an agent that has been sent nothing.
-    pub(super) fn new(node: NodeId, hello: &pb::Hello) -> Self {
+    pub(super) fn new(node: NodeId) -> Self {
         Self {
             node,
             assigned: TaskSet::new(),
             hash: 0,
             backlog: BTreeSet::new(),
-            specs: Specs::new(hello),
+            specs: Specs::default(),
             removals_since_release: 0,
             may_resume: false,
         }
@@ -121,7 +120,6 @@ impl Feed {
         let mut shares = Shares::default();
         let backlog = std::mem::take(&mut self.backlog);
         changed.extend(&backlog);
-        self.specs.begin_message();
         for id in changed {
             let known = self.assigned.get(&id).copied();
             let Some(task) = view.task(id).filter(|task| task.node == Some(self.node)) else {
@@ -159,17 +157,11 @@ impl Feed {
         let mut message = pb::AssignmentSet::default();
         self.reset(set::wanted(view, self.node));
         self.may_resume = false;
-        self.specs.begin_message();
-        let tasks = view.tasks_on(self.node).map(|task| &**task);
-        if self.specs.are_cached() {
-            let mut shares = Shares::default();
-            for task in tasks {
-                if !self.add_with_spec(view, task, &mut shares, &mut message) {
-                    add_bare(view, task, true, &mut message);
-                }
+        let mut shares = Shares::default();
+        for task in view.tasks_on(self.node) {
+            if !self.add_with_spec(view, task, &mut shares, &mut message) {
+                add_bare(view, task, true, &mut message);
             }
-        } else {
-            self.add_smallest_first(view, tasks.collect(), &mut message);
         }
         self.finish(view, message, true)
     }
@@ -210,27 +202,6 @@ impl Feed {
                 task.is_live() && !task.status.is_ready() && Urgency::of(view, task).is_prompt();
         }
         added
-    }
-
-    /// An older agent cannot wait for a spec. Of the tasks that get none, it keeps those that it has and rejects the others.
-    fn add_smallest_first(&mut self, view: &State, mut tasks: Vec<&Task>, message: &mut pb::AssignmentSet) {
-        let mut sizes = BTreeMap::new();
-        tasks.sort_by_cached_key(|task| {
-            let size =
-                || view.spec_of(task).map_or(0, |spec| pb::shared_spec(view, task, spec).encoded_len());
-            SMALL_BYTES.max(*sizes.entry((task.job, task.version)).or_insert_with(size))
-        });
-        let mut total = 0;
-        for task in tasks {
-            let has_room = total < MAX_BYTES;
-            let count = |bytes: usize| {
-                total += bytes;
-                true
-            };
-            if !(has_room && self.specs.add(view, task, message, count)) {
-                add_bare(view, task, false, message);
-            }
-        }
     }
 
     fn finish(&mut self, view: &State, mut message: pb::AssignmentSet, complete: bool) -> pb::AssignmentSet {

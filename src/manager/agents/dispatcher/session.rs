@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use quorate_model::{Feature, Name, NodeId, NodeStatus};
+use quorate_model::{Name, NodeId, NodeStatus};
 use quorate_state::State;
 use quorate_telemetry::metrics;
 use quorate_wire::{
@@ -49,8 +49,7 @@ use crate::{
     core::proposer::WriteError,
 };
 
-/// How many leases a live agent may go without reading. One of 0.2.0 or earlier reads nothing while it applies its
-/// assignments, which can mean inspecting thousands of containers.
+/// How many leases a live agent may go without reading.
 const MAX_BLOCKED_LEASES: u32 = 6;
 /// The most statuses whose acknowledgements an agent may leave unread. Far more than it can have tasks.
 const MAX_UNREAD_ACKS: usize = 200_000;
@@ -143,7 +142,7 @@ impl Session {
         }
         Box::pin(self.welcome(open)).await?;
         self.dispatcher.allow_relays(&open.handle, &self.outbox);
-        let feed = Box::new(Feed::new(node, &hello));
+        let feed = Box::new(Feed::new(node));
         let holds_set = hello.holds_set;
         drop(hello);
         let heartbeats = Heartbeats::new(claim, self.dispatcher.core.clock.monotonic());
@@ -167,7 +166,7 @@ impl Session {
         self.leading.liveness.heard(node);
         let handle = self.dispatcher.enter(node);
         info!(node = %name, term = self.leading.fence.term.0, "agent session opened");
-        // The cluster version may have risen since the node was registered.
+        // An earlier session may have written other facts since the node was registered.
         handle.record_outdated.notify_one();
         let view = self.dispatcher.core.node.view();
         let open = Open {
@@ -199,7 +198,7 @@ impl Session {
                 managers: agent_addresses(&view),
                 node_id: open.node.0,
                 cluster_version: view.settings().version.0,
-                position: self.position(&view),
+                position: Some(self.position(&view)),
             }
         };
         // An agent that cannot read its first set never sends a heartbeat.
@@ -283,10 +282,8 @@ impl Session {
         if leads { Ok(()) } else { Err(SessionError::Deposed) }
     }
 
-    /// `None` while a manager may be of a release without positions, so that agents can take a missing one as a rollback.
-    fn position(&self, view: &State) -> Option<pb::StatePosition> {
-        let is_supported = view.has(Feature::LeaderPositions);
-        is_supported.then(|| self.dispatcher.core.node.position(view, self.leading.fence.term))
+    fn position(&self, view: &State) -> pb::StatePosition {
+        self.dispatcher.core.node.position(view, self.leading.fence.term)
     }
 
     fn fence(&self) -> pb::Fence {

@@ -14,9 +14,6 @@ const STALLED_AFTER: Duration = Duration::from_secs(180);
 pub(super) const DESCRIPTION: &str = "the agent has applied none of its assignments for 3m, so the node gets no new \
     tasks: check the agent's log and its disk";
 
-/// The node's warning while the cluster version cannot store the condition.
-pub(super) const WARNING: &str = "the agent has applied none of its assignments for 3m: cordon the node, and check the agent's log and its disk";
-
 /// The nodes that have assignments to apply.
 #[derive(Debug, Default)]
 pub(super) struct Stalls(Mutex<BTreeMap<NodeId, Waiting>>);

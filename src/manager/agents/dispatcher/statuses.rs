@@ -104,7 +104,7 @@ impl Statuses {
         if source.superseded.is_cancelled() {
             metrics::agent_statuses_refused("superseded", entries.len() as u64);
         } else if !entries.is_empty() {
-            source.acks.queued(backlog.add(source, entries, now));
+            backlog.add(source, entries, now);
             self.added.notify_one();
         }
     }
@@ -171,8 +171,7 @@ fn examine(view: &State, source: &Source, status: pb::TaskStatus) -> Result<Entr
     })?;
     let task = updated_task(view, source.node, &report)?;
     let urgency = Urgency::of_status(view, task, &report.status);
-    let status = report.status.limited_to(view.settings().version);
-    Ok(Entry { report: Report { task: report.task, status }, bytes, urgency })
+    Ok(Entry { report, bytes, urgency })
 }
 
 /// The task that the report would update. No later state reverses one of these refusals.

@@ -2,7 +2,7 @@
 
 use futures::FutureExt as _;
 use quorate_base::Timestamp;
-use quorate_model::{ClusterVersion, Resources};
+use quorate_model::Resources;
 use quorate_state::{Command, lab::Lab};
 
 use super::{limit::MAX_LOST, *};
@@ -124,10 +124,6 @@ fn one_dead_node_goes_down_within_its_lease_in_a_cluster_of_any_size() {
 #[test]
 fn a_large_cluster_waits_for_its_stretched_heartbeats() {
     let mut leader = Leader::of(2_001).settled();
-    assert_eq!(stretch(&leader.lab.state), 1, "an older manager could still lead");
-    for version in [ClusterVersion::V2, ClusterVersion::V3] {
-        leader.lab.done(Command::RaiseVersion { version }).unwrap();
-    }
     leader.run(secs(12), |index| index != 0);
     assert_eq!(leader.down, [(0, LEASE * 2)].into());
 }

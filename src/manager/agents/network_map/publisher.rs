@@ -113,7 +113,7 @@ mod tests {
 
     /// An overlay of three nodes, with a ready task on the first.
     fn cluster() -> (Lab, [NodeId; 3], TaskId) {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         lab.done(Action::Configure(NetworkSettings { mode: "overlay".into(), ..Default::default() }).into())
             .unwrap();
         let nodes = [1, 2, 3].map(|number| {

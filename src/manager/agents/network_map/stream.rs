@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate_model::{Feature, Node, TaskId};
+use quorate_model::{Node, TaskId};
 use quorate_state::{
     Actor,
     pb::{NetworkPeer, network_operation::Action},
@@ -35,10 +35,7 @@ pub(super) struct NodeStream {
     leading: Leading,
     node: Arc<Node>,
     outbox: Outbox,
-    /// An earlier release takes only whole messages, of up to 128 MiB.
-    accepts_parts: bool,
-    /// The agent sends an announcement once, but its address may become free, a tunnel fault be confirmed, or the
-    /// cluster version rise.
+    /// The agent sends an announcement once, but its address may become free, or a tunnel fault be confirmed.
     deferred: Option<NetworkPeer>,
     tunnels: TunnelReports,
     subscription: Subscription,
@@ -57,7 +54,6 @@ impl NodeStream {
         hello: NetworkHello,
     ) -> Self {
         Self {
-            accepts_parts: hello.accepts_parts,
             subscription: leading.network.subscribe(node.id, hello),
             core,
             leading,
@@ -123,7 +119,7 @@ impl NodeStream {
         let message =
             message.ok_or_else(|| Status::unavailable("the stream lags behind, or was replaced"))?;
         let lease = stretched_lease(&self.view()?);
-        for body in message.into_bodies(self.accepts_parts) {
+        for body in message.into_bodies() {
             let message = Box::new(Ok(SyncNetworkResponse { body: Some(body) }));
             let sent = self.outbox.send_timeout(message, lease).await;
             sent.map_err(|_| Status::unavailable("the agent does not read its messages"))?;
@@ -208,11 +204,7 @@ impl NodeStream {
         }
         let is_refused =
             self.view()?.network_peer(self.node.id).is_some_and(|stored| stored.problem != peer.problem);
-        let awaits_upgrade = !view.has(Feature::NetworkSafeguards)
-            || peer.keeps_client_addresses != announced.keeps_client_addresses
-            || (!view.has(Feature::TrafficFaults) && !announced.traffic_faults.is_empty())
-            || (!view.has(Feature::TrafficFaults) && peer.floating != announced.floating);
-        self.deferred = (is_refused || has_unstored_faults || awaits_upgrade).then_some(announced);
+        self.deferred = (is_refused || has_unstored_faults).then_some(announced);
         Ok(())
     }
 }

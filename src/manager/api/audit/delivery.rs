@@ -6,6 +6,7 @@ use quorate_base::{
     RequestIds, Rng,
     tasks::{TaskGroup, TaskKind},
 };
+use quorate_model::ClusterVersion;
 use quorate_wire::{
     api::{RecordAuditEventRequest, audit_service_server::AuditService as _},
     status::{ApiError, Retry},
@@ -35,6 +36,7 @@ async fn deliver(api: AuditApi, mut events: mpsc::Receiver<RecordAuditEventReque
     let me = Credential::Manager(core.name.to_string());
     let me =
         Call::unaudited(me.resolve((Ipv4Addr::LOCALHOST, 0).into(), &core.node.view(), core.clock.now())?);
+    core.version_reached(ClusterVersion::FLOOR).await;
     while let Some(mut request) = events.recv().await {
         request.request_id = ids.generate().to_string();
         let mut logged = false;

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use quorate_base::{sync::lock, tasks::TaskKind};
-use quorate_model::{Invalid, Name};
+use quorate_model::{ClusterVersion, Invalid, Name};
 use quorate_pki::Profile;
 use quorate_raft::{ChangeOptions, MemberChange, MembershipError};
 use quorate_state::{Command, Request as IdempotencyKey};
@@ -274,6 +274,9 @@ pub(crate) fn refused(core: &Core, error: MembershipError) -> ApiError {
         MembershipError::ClockOff { name, offset, .. } => {
             with_reason(Reason::ClockOff).with("name", name).with("offset", format!("{offset} the others'"))
         }
+        MembershipError::BelowFloor { name } => {
+            with_reason(Reason::ManagerTooOld).with("name", name).with("needs", ClusterVersion::FLOOR)
+        }
         MembershipError::TooOld { name, version, .. } => {
             with_reason(Reason::ManagerTooOld).with("name", name).with("needs", version)
         }
@@ -327,9 +330,10 @@ mod tests {
                 Reason::ClockOff,
             ),
             (
-                MembershipError::TooOld { name: name(), binary: name(), supports: 0, version: 1 },
+                MembershipError::TooOld { name: name(), binary: name(), supports: 5, version: 6 },
                 Reason::ManagerTooOld,
             ),
+            (MembershipError::BelowFloor { name: name() }, Reason::ManagerTooOld),
             (MembershipError::Lagging { name: name(), behind: Some(5_000) }, Reason::ManagerLags),
             (MembershipError::NotAVoter { name: name() }, Reason::NotAVoter),
             (MembershipError::LastVoter { name: name() }, Reason::LastVoter),

@@ -8,7 +8,6 @@ use quorate_pki::keyring::DataKey;
 use quorate_state::{Rejection, State, access::change, secret::DataId};
 use quorate_wire::status::ApiError;
 
-use super::route_rules;
 use crate::{access, keys::sites};
 
 /// Admits a spec as the newest version of its job. `key` opens the certificates of its routes; a locked manager has none.
@@ -23,7 +22,6 @@ pub(crate) fn job(view: &State, spec: &JobSpec, key: impl Fn() -> Option<DataKey
         return Err(Rejection::JobInvalid(InvalidList::from(invalid)).into());
     }
     access::check_spec(view, spec)?;
-    route_rules::check(view, spec).map_err(|invalid| Rejection::JobInvalid(invalid.into()))?;
     sites::check_spec(view, spec, key)?;
     // A spec that changes nothing is not stored, even if its job has ended or the namespace is full.
     let is_stored = || {
@@ -48,4 +46,25 @@ pub(crate) fn data(
 ) -> Result<(), ApiError> {
     access::check_users_of(view, id)?;
     sites::check_rotation(view, id, value, |job| resubmitted.iter().any(|spec| spec.name.as_str() == job))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::{JobKind, Port};
+    use quorate_state::{
+        access::{Permission, spec::missing},
+        lab::{self, Lab},
+    };
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn a_list_of_users_needs_the_permission_to_use_secrets() {
+        let mut spec = lab::spec("web", JobKind::Service { replicas: 1 }).unwrap();
+        spec.ports.insert("http".parse().unwrap(), Port { container: 80, ..Port::default() });
+        spec.job_options
+            .routes
+            .push(from_value(json!({"rules": [{"basicAuth": {"secret": "staff"}}]})).unwrap());
+        let needed = missing(&Lab::new().state, &spec, |permission, _| permission != Permission::UseSecret);
+        assert_eq!(needed.unwrap().field, "routes[0].rules[0].basicAuth.secret");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use quorate_model::{Feature, JobSpec, NodeStatus, Port, explain::abbreviate};
+use quorate_model::{JobSpec, NodeStatus, Port, explain::abbreviate};
 use quorate_state::State;
 
 /// At most one for a job, with the cause of its first such port.
@@ -37,14 +37,10 @@ fn cause(view: &State, spec: &JobSpec, port: &Port) -> Option<String> {
     if linked.len() < 2 {
         return None;
     }
-    if !view.has(Feature::ClientAddresses) {
-        return Some("the cluster's upgrade is unfinished".to_owned());
-    }
     let lacking = linked.iter().filter(|(_, peer)| peer.keeps_client_addresses != Some(true));
     let names: Vec<String> = lacking.map(|(name, _)| name.to_string()).collect();
-    (!names.is_empty()).then(|| {
-        format!("the release, firewall or kernel of {} cannot carry it between nodes", abbreviate(&names))
-    })
+    (!names.is_empty())
+        .then(|| format!("the firewall or kernel of {} cannot carry it between nodes", abbreviate(&names)))
 }
 
 #[cfg(test)]
@@ -59,7 +55,7 @@ mod tests {
     use super::*;
 
     fn cluster(mode: &str, nodes: &[Option<bool>]) -> State {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
         lab.done(Action::Configure(from_value(json!({"mode": mode})).unwrap()).into()).unwrap();
         for (number, &keeps_client_addresses) in (1..).zip(nodes) {
             let node = lab.node(number, Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap().0;

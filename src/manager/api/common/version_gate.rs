@@ -35,27 +35,6 @@ pub(crate) async fn check(core: &Core, sent: Option<&pb::JobSpec>) -> Result<(),
         version,
         members.iter().map(|member| (member.name.as_str(), member.supports)),
     )?;
-    reach(core, needs).await
-}
-
-/// Requires cluster version 2 for a feature.
-///
-/// # Errors
-/// `CLUSTER_TOO_OLD`
-pub(crate) async fn require(core: &Core, feature: &str) -> Result<(), ApiError> {
-    let reached = reach(core, ClusterVersion::V2).await;
-    reached.map_err(|error| ApiError { message: format!("{feature}: {}", error.message), ..error })
-}
-
-/// Waits briefly for the cluster to reach a version.
-pub(crate) async fn reach(core: &Core, needs: ClusterVersion) -> Result<(), ApiError> {
-    let current = || core.node.view().settings().version;
-    let mut applied = core.node.applied();
-    let raised = async { while current() < needs && applied.changed().await.is_ok() {} };
-    let _timed_out = tokio::time::timeout(RAISE_TIMEOUT, raised).await;
-    if needs <= current() {
-        Ok(())
-    } else {
-        Err(Rejection::NeedsVersion { needs, version: current() }.into())
-    }
+    let raised = tokio::time::timeout(RAISE_TIMEOUT, core.version_reached(needs)).await;
+    raised.map_err(|_| Rejection::NeedsVersion { needs, version: current() }.into())
 }

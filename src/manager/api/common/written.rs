@@ -49,10 +49,9 @@ pub(crate) async fn commit(core: &Core, request_id: &str, command: Command) -> R
     Box::pin(core.submit_operation(principal(), request, command)).await
 }
 
-/// Serves a write that needs cluster version 2 on the leader: `$local` runs it there, and `$client::$call` forwards it.
+/// Serves a write on the leader: `$local` runs it there, and `$client::$call` forwards it.
 macro_rules! on_leader {
     ($api:ident.$local:ident($request:ident), $client:ident::$call:ident) => {{
-        $crate::api::common::version_gate::require(&$api.core, &stringify!($call).replace('_', " ")).await?;
         let forward = async |channel, request| $client::new(channel).$call(request).await;
         let id = $request.get_ref().request_id.clone();
         let response = $api.router.write($request, |body| $api.$local(body), forward).await;

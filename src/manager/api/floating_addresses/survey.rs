@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{FutureExt as _, future::join_all};
-use quorate_model::{Feature, Node, NodeStatus};
+use quorate_model::{Node, NodeStatus};
 use quorate_state::State;
 use quorate_wire::{
     agent::{CheckedAddress, relay_order::Order, relay_request::Body},
@@ -51,9 +51,6 @@ pub(super) async fn admit(
 
 async fn ask<'n>(dispatcher: &Dispatcher, node: &'n Node, floating: &FloatingAddress) -> Response<'n> {
     let name = node.name.as_str();
-    if !node.facts.has(Feature::FloatingAddresses) {
-        return (name, Err("its agent is too old: upgrade it"));
-    }
     let order = Order::CheckAddress(floating.clone());
     let call = async { dispatcher.open_relay(node.id, &node.name, order).await?.hear().await };
     match tokio::time::timeout(TIMEOUT, call).await {

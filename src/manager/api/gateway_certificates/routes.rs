@@ -1,9 +1,6 @@
 //! The routes of `GetGateway`, and why their requests fail.
 
-use std::collections::BTreeMap;
-
 use prost::Message as _;
-use quorate_model::network::gateway_version;
 use quorate_orchestrator::conditions::{
     Sites,
     routes::{authentication_problem, targets},
@@ -16,10 +13,7 @@ use quorate_wire::{
 
 use crate::{
     access,
-    api::common::{
-        conditions::{line, shown},
-        route_rules::{features, outdated_nodes},
-    },
+    api::common::conditions::{line, shown},
     core::Core,
     stack_reports,
 };
@@ -45,7 +39,6 @@ pub(super) fn list(core: &Core, view: &State, namespace: &str, only_conditions: 
     }
     all.sort_by_key(|&(_, route)| route.selector());
     let sites = Sites::new(view, core.clock.now());
-    let mut outdated = BTreeMap::new();
     let mut bytes = 0;
     let described = all.iter().filter_map(|&(service, route)| {
         let read = |route: &HttpRoute| stack_reports::certificate(core, view, &service.namespace, route);
@@ -54,9 +47,7 @@ pub(super) fn list(core: &Core, view: &State, namespace: &str, only_conditions: 
             return None;
         }
         let conditions = found.into_iter().map(|one| shown(&service.namespace, one)).collect();
-        let version = gateway_version(&service.routes);
-        let nodes = outdated.entry(version).or_insert_with(|| outdated_nodes(view, version));
-        Some(describe(view, service, route, nodes.as_deref(), conditions))
+        Some(describe(view, service, route, conditions))
     });
     let fitting = described.take_while(|route| {
         bytes += route.encoded_len();
@@ -75,7 +66,6 @@ fn describe(
     view: &State,
     service: &ServiceRecord,
     route: &HttpRoute,
-    outdated: Option<&str>,
     conditions: Vec<StackCondition>,
 ) -> GatewayRoute {
     let ready = targets(view, service, route).count();
@@ -84,13 +74,7 @@ fn describe(
     if ready == 0 && route.port != 0 && !route.retired {
         problems.push("no task is ready".to_owned());
     }
-    let mut severity =
-        if problems.is_empty() { ConditionSeverity::Unspecified } else { ConditionSeverity::Down };
-    if let Some(nodes) = outdated {
-        severity = severity.max(ConditionSeverity::Degraded);
-        let features = features(gateway_version(&service.routes));
-        problems.push(format!("the gateway is too old for {features} on {nodes}"));
-    }
+    let severity = if problems.is_empty() { ConditionSeverity::Unspecified } else { ConditionSeverity::Down };
     problems.extend(conditions.iter().filter(|one| one.severity() > ConditionSeverity::Warning).map(line));
     GatewayRoute {
         namespace: service.namespace.clone(),

@@ -1,15 +1,15 @@
 //! `PlanComposeFile`: the steps of `quorate compose up --dry-run`, for a file that needs nothing from a machine.
 
 use prost::Message as _;
-use quorate_compose::{Cluster, Edition, Form, Level, Project};
+use quorate_compose::{Level, Project};
 use quorate_jobfile::document::{Problem, Problems};
-use quorate_model::{InvalidList, JobSpec, Name};
+use quorate_model::{JobSpec, Name};
 use quorate_state::{State, pb::VolumeRecord};
 use quorate_wire::{
     api::{self as pb, stack_service_server::StackService as _},
     status::ApiError,
 };
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 use super::{
     JobFileApi, problem,
@@ -132,7 +132,7 @@ impl JobFileApi {
         let capabilities = self.admit(view, (&loaded.namespace, &loaded.name), None).await?;
         let deployed = deployed(view, &loaded.namespace, &loaded.name);
         let (cluster, form_warning) = quorate_stack::choose_form(&loaded, &capabilities, &deployed);
-        let project = self.in_form(loaded, cluster, &deployed).await?;
+        let project = self.parse(move || loaded.for_cluster(&cluster)).await??;
         Ok(Converted { project, form_warning, unchanged: Vec::new() })
     }
 
@@ -156,61 +156,19 @@ impl JobFileApi {
         Ok(plan.into_inner().capabilities)
     }
 
-    /// The project for this cluster, apart from the jobs of earlier releases that it does not change.
-    async fn in_form(
-        &self,
-        loaded: Project,
-        cluster: Cluster,
-        deployed: &[JobSpec],
-    ) -> Result<Project, Failure> {
-        let convert = |cluster: Cluster| {
-            let source = loaded.clone();
-            self.parse(move || source.for_cluster(&cluster))
-        };
-        let jobs = |is_of_it: fn(&JobSpec) -> bool| -> Vec<Name> {
-            deployed.iter().filter(|spec| is_of_it(spec)).map(|spec| spec.name.clone()).collect()
-        };
-        let mut project = convert(cluster.clone()).await??;
-        for (earlier, candidates) in [
-            (Cluster { form: Form::Released, ..cluster.clone() }, jobs(quorate_stack::is_released)),
-            (Cluster { edition: Edition::Previous, ..cluster.clone() }, jobs(quorate_stack::is_previous)),
-        ] {
-            if earlier == cluster || candidates.is_empty() {
-                continue;
-            }
-            // A file that the old form cannot express has changed since it was deployed.
-            let Ok(mut old) = convert(earlier).await? else { continue };
-            old.services.retain(|service| candidates.contains(&service.spec.name));
-            quorate_stack::keep_released(&mut project, &old, |spec| self.changes_unless_refused(spec))
-                .await?;
-        }
-        Ok(project)
-    }
-
-    async fn plan(&self, spec: pb::StackSpec) -> Result<Result<pb::PlanStackResponse, InvalidList>, Failure> {
-        let request = Request::new(pb::PlanStackRequest { spec: Some(spec), ..Default::default() });
-        let status = match self.stacks.plan_stack(request).await {
-            Ok(response) => return Ok(Ok(response.into_inner())),
-            Err(status) => status,
-        };
-        let violations = ApiError::from_status(&status).violations;
-        if violations.0.is_empty() { Err(Failure::Call(status)) } else { Ok(Err(violations)) }
-    }
-
-    async fn changes_unless_refused(
-        &self,
-        spec: pb::StackSpec,
-    ) -> Result<Option<Vec<pb::StackChange>>, Failure> {
-        Ok(self.plan(spec).await?.ok().map(|plan| plan.changes))
-    }
-
     async fn plan_project(
         &self,
         project: &Project,
         spec: pb::StackSpec,
     ) -> Result<pb::PlanStackResponse, Failure> {
-        let planned = self.plan(spec).await?;
-        planned.map_err(|violations| Failure::File(quorate_stack::locate_violations(project, &violations)))
+        let request = Request::new(pb::PlanStackRequest { spec: Some(spec), ..Default::default() });
+        self.stacks.plan_stack(request).await.map(Response::into_inner).map_err(|status| {
+            let violations = ApiError::from_status(&status).violations;
+            if violations.0.is_empty() {
+                return Failure::Call(status);
+            }
+            Failure::File(quorate_stack::locate_violations(project, &violations))
+        })
     }
 }
 

@@ -20,7 +20,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{SecretApi, require_version};
+use super::SecretApi;
 use crate::{
     access::principal,
     api::common::admission,
@@ -49,11 +49,11 @@ pub(super) struct Written {
 
 impl SecretApi {
     /// The checks that must pass before a value is forwarded to the leader.
-    pub(super) async fn admit(&self, kind: DataKind) -> Result<(), ApiError> {
+    pub(super) fn admit(&self, kind: DataKind) -> Result<(), ApiError> {
         if kind == DataKind::Secret {
             require_private(&self.core, None)?;
         }
-        require_version(&self.core).await
+        Ok(())
     }
 
     pub(super) async fn submit(

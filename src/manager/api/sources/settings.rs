@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use quorate_model::{
-    ClusterVersion, Invalid, InvalidList,
+    Invalid, InvalidList,
     source::{accept, accept_options, check_credentials, check_variables},
 };
 use quorate_orchestrator::source::{Detail, describe};
@@ -29,23 +29,6 @@ use crate::{
 };
 
 const MAX_AGE_KEYS: usize = 16;
-
-/// The cluster version that knows all that the request sets.
-pub(super) fn version_to_create(request: &pb::CreateSourceRequest) -> ClusterVersion {
-    let has_values = !request.variables.is_empty() || !request.age_key.is_empty();
-    if has_values || is_set(request.options.as_ref()) { ClusterVersion::V5 } else { ClusterVersion::V4 }
-}
-
-/// See [`version_to_create`].
-pub(super) fn version_to_update(request: &pb::UpdateSourceRequest) -> ClusterVersion {
-    let has_values = changes_variables(request) || request.age_key.is_some();
-    let is_new = has_values || is_set(request.options.as_ref()) || !request.etag.is_empty();
-    if is_new { ClusterVersion::V5 } else { ClusterVersion::V4 }
-}
-
-fn is_set(options: Option<&pb::SourceOptions>) -> bool {
-    options.is_some_and(|options| *options != pb::SourceOptions::default())
-}
 
 fn changes_variables(request: &pb::UpdateSourceRequest) -> bool {
     !request.set_variables.is_empty() || !request.unset_variables.is_empty()
@@ -91,7 +74,7 @@ impl SourceApi {
             settings: Some(settings),
             keys: Some(keys),
             paused: request.paused,
-            options: Some(options).filter(|options| is_set(Some(options))),
+            options: Some(options).filter(|options| *options != pb::SourceOptions::default()),
         };
         let is_shared = holder.is_some();
         let view = Box::pin(self.commit_sealed(&target, sent, &key, Action::Create(create))).await?;

@@ -1,7 +1,7 @@
 //! `ApplyStack`: writes a whole stack in one command.
 
 use prost::Message as _;
-use quorate_model::{Feature, JobStatus, Name, Revision, secret::DataKind};
+use quorate_model::{JobStatus, Name, Revision, secret::DataKind};
 use quorate_state::{
     Command, Receipt, State,
     pb::{ImageOperation, StackApply, StackWrite, stack_operation::Action},
@@ -13,9 +13,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{
-    draft::Step, fingerprints, input::Stack, operations, origin, prepare::Writes, sources, stepwise,
-};
+use super::{draft::Step, fingerprints, input::Stack, operations, origin, prepare::Writes, sources};
 use crate::{
     access::principal,
     api::{JobApi, common::replayed, survival},
@@ -101,9 +99,6 @@ impl JobApi {
         }
         let Writes { steps, follow_up, is_needed, after } = prepared.writes(self.core.clock.now())?;
         let stack = &prepared.stack;
-        if !prepared.view.has(Feature::Stacks) {
-            return stepwise::commit(&self.core, &stack.namespace, steps, request_id).await.map(Some);
-        }
         let is_edited = sources::are_edited(&self.core, &prepared.view, stack).await;
         // The state machine makes a revision of any files that a user's request brings.
         let stores_sources = is_edited
@@ -129,9 +124,7 @@ impl JobApi {
             sources,
             restores: stack.restores,
             origin: stack.rest.origin,
-            fingerprints: key
-                .map(|key| fingerprints::sealed(&prepared.view, &key, stack))
-                .unwrap_or_default(),
+            fingerprints: key.map(|key| fingerprints::sealed(&key, stack)).unwrap_or_default(),
         };
         let bytes = change.encoded_len();
         let idempotency = request_hash_of(request_id, hash)?;
@@ -213,7 +206,7 @@ fn in_order<'a>(
 ) -> Result<Vec<StackWrite>, ApiError> {
     let mut writes = Vec::from_iter(images.map(|command| write_of(command, None)));
     for step in steps {
-        writes.extend(step.commands.iter().map(|(_, command)| write_of(command, step.audit.clone())));
+        writes.extend(step.commands.iter().map(|command| write_of(command, step.audit.clone())));
     }
     writes.extend(last.map(|command| write_of(command, None)));
     let all: Option<Vec<StackWrite>> = writes.into_iter().collect();

@@ -1,6 +1,6 @@
 //! Works out the writes that a stack needs, by trying them on a copy of the state.
 //!
-//! Each step sees the effect of the earlier ones, so the steps must be committed in the order in which they are tried:
+//! Each step sees the effect of the earlier ones, so the steps must be applied in the order in which they are tried:
 //! orphans and each `succession`, networks, secrets and configs, the ports and routes that change hands at once, and then
 //! the `jobs`.
 
@@ -13,9 +13,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_base::time::Timestamp;
-use quorate_model::{
-    Feature, Job, JobSpec, Revision, network::DEFAULT_NETWORK, secret::DataKind, stack::STACK_LABEL,
-};
+use quorate_model::{Job, JobSpec, Revision, network::DEFAULT_NETWORK, secret::DataKind, stack::STACK_LABEL};
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Command, Receipt, Resource as _, State,
@@ -44,12 +42,8 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Step {
     pub(super) change: pb::StackChange,
-    /// The writes, each with a name that is unique within the step.
-    pub(super) commands: Vec<(&'static str, Command)>,
-    /// The request hash, which must not depend on the attempt.
-    pub(super) hash: u64,
-    /// About the size of the largest command.
-    pub(super) bytes: usize,
+    /// The writes.
+    pub(super) commands: Vec<Command>,
     pub(super) audit: Option<AuditContext>,
     /// The spec of a job that is applied.
     pub(super) spec: Option<Arc<JobSpec>>,
@@ -134,9 +128,7 @@ impl<'a> Draft<'a> {
         // The jobs would only repeat these errors.
         errors.into_result(stack)?;
         self.try_jobs()?;
-        if view.has(Feature::Stacks) {
-            self.follow_dependencies(view)?;
-        }
+        self.follow_dependencies(view)?;
         self.warn_of_swapped_host_ports(view);
         self.skip_transition()
     }
@@ -150,10 +142,10 @@ impl<'a> Draft<'a> {
     }
 
     /// Applies a command to the copy, and adds it to the step if it changes anything.
-    fn run(&mut self, step: &mut Step, name: &'static str, command: Command) -> Result<(), ApiError> {
+    fn run(&mut self, step: &mut Step, command: Command) -> Result<(), ApiError> {
         match apply_to(&mut self.state, self.now, command.clone())? {
             Receipt::Job { unchanged: true, .. } | Receipt::Resource { unchanged: true, .. } => {}
-            _ => step.commands.push((name, command)),
+            _ => step.commands.push(command),
         }
         Ok(())
     }
@@ -189,10 +181,8 @@ impl<'a> Draft<'a> {
         let mut step = Step::new("network", &sent.name, StackAction::Create);
         let request = pb::CreateNetworkRequest { namespace, ..sent.clone() };
         step.audit = self.authorize("NetworkService/CreateNetwork", request.encode_to_vec())?;
-        step.hash = pb::fingerprint("ApplyStack", &record);
-        step.bytes = record.encoded_len();
         let create = NetworkOperation { action: Some(network_operation::Action::Create(record)) };
-        self.run(&mut step, "create", create.into())?;
+        self.run(&mut step, create.into())?;
         Ok(step)
     }
 
@@ -217,12 +207,10 @@ impl<'a> Draft<'a> {
         // A config is stored in plain text.
         let key = self.key.filter(|_| kind == DataKind::Secret);
         let mut write = SecretWrite { labels: data.labels.clone(), ..sealing::seal(id, &data.value, key)? };
-        step.hash = pb::fingerprint("ApplyStack", &sealing::without_ciphertext(&write));
-        step.bytes = write.encoded_len();
 
         let Some(stored_labels) = stored_labels else {
             admission::data(&self.state, id, &data.value, &stack.jobs)?;
-            self.run(&mut step, "write", Action::Create(write).into())?;
+            self.run(&mut step, Action::Create(write).into())?;
             return Ok(step);
         };
         let owner = stored_labels.get(STACK_LABEL).map_or("", String::as_str);
@@ -233,14 +221,14 @@ impl<'a> Draft<'a> {
         write.skip_jobs.extend(stack.rest.other_jobs.iter().cloned());
         let rotate = Command::from(Action::Rotate(write));
         let before = self.state.clone();
-        self.run(&mut step, "write", rotate.clone())?;
+        self.run(&mut step, rotate.clone())?;
         // Only the state machine can tell whether the value is new, so admission follows the rotation here.
         let has_new_value = step.writes();
         if has_new_value {
             admission::data(&before, id, &data.value, &stack.jobs)?;
         } else if id.record(&self.state)?.labels != stored_labels {
             // New labels affect no job, and their receipt says "unchanged", but they must still be written.
-            step.commands.push(("write", rotate));
+            step.commands.push(rotate);
         }
         step.report_update();
         Ok(step)

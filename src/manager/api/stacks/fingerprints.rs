@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model::{
-    Feature, Invalid, JobSpec,
+    Invalid, JobSpec,
     fingerprint::{is_same, keyed},
 };
 use quorate_pki::keyring::DataKey;
@@ -33,7 +33,7 @@ pub(super) fn keep_recorded(view: &State, key: Option<&DataKey>, stack: &mut Sta
     let (Some(key), Some(newest)) = (key, view.stack_revision(&stack.namespace, stack.name.as_str())) else {
         return;
     };
-    for (job, sent) in sealed(view, key, stack) {
+    for (job, sent) in sealed(key, stack) {
         let Some((recorded, spec)) = recorded(newest, &job) else { continue };
         let is_inherited = recorded.converter != sent.converter && is_same(recorded, &sent);
         // A job that gets new tasks anyway may as well get what this release adds.
@@ -61,14 +61,14 @@ fn with_digests_of(mut recorded: JobSpec, converted: &JobSpec) -> JobSpec {
 }
 
 /// The fingerprints of the request's jobs, as they are stored.
-pub(super) fn sealed(view: &State, key: &DataKey, stack: &Stack) -> BTreeMap<String, JobFingerprint> {
+pub(super) fn sealed(key: &DataKey, stack: &Stack) -> BTreeMap<String, JobFingerprint> {
     let of_job = |spec: &JobSpec| {
         let sent = stack.rest.fingerprints.get(spec.name.as_str())?;
         let context = format!("job/{}/{}", spec.namespace, spec.name);
         let fingerprint = keyed(sent, |digest| hex::encode(key.fingerprint(&context, digest)));
         Some((spec.name.to_string(), fingerprint))
     };
-    stack.jobs.iter().filter(|_| view.has(Feature::SelectiveDeploys)).filter_map(of_job).collect()
+    stack.jobs.iter().filter_map(of_job).collect()
 }
 
 /// Whether the request has fingerprints that the stack's newest revision lacks, as after an upgrade.
@@ -76,5 +76,5 @@ pub(super) fn has_news(view: &State, key: Option<&DataKey>, stack: &Stack) -> bo
     let (Some(key), Some(newest)) = (key, view.stack_revision(&stack.namespace, stack.name.as_str())) else {
         return false;
     };
-    sealed(view, key, stack).iter().any(|(job, sent)| newest.fingerprints.get(job) != Some(sent))
+    sealed(key, stack).iter().any(|(job, sent)| newest.fingerprints.get(job) != Some(sent))
 }

@@ -138,7 +138,7 @@ impl Tags {
     fn new_pins(&self, state: &State, stack: &Stack, found: &BTreeMap<String, String>) -> Vec<StackPin> {
         let deployed = deployed_digests(state, stack);
         let mut by_tag: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for (index, name, tag) in self.0.iter().filter(|_| state.keeps_images()) {
+        for (index, name, tag) in &self.0 {
             by_tag.entry(tag).or_default().extend(stack.jobs[*index].containers[name].digest.as_deref());
         }
         let pins = by_tag.into_iter().filter_map(|(tag, digests)| {

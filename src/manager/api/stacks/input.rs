@@ -197,12 +197,6 @@ impl Stack {
     }
 }
 
-/// Whether a request has options that an older leader would ignore.
-pub(super) fn needs_stored_stacks(request: &pb::StackSpec) -> bool {
-    let has_lists = !request.keep_jobs.is_empty() || !request.renew_anonymous_volumes.is_empty();
-    has_lists || request.no_start || request.no_deps || request.prune || request.origin.is_some()
-}
-
 /// Checks the sources and the options that name jobs, and returns the jobs to keep.
 fn check_options(request: &pb::StackSpec) -> Result<Vec<Name>, Invalid> {
     if request.sources.as_ref().is_some_and(|sources| sources.encoded_len() > MAX_VALUE_BYTES) {

@@ -10,7 +10,6 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use futures::FutureExt as _;
 use prost::Message as _;
-use quorate_model::Feature;
 use quorate_orchestrator::stack::{self, Refusal};
 use quorate_state::{Receipt, Rejection, State, pb::intent_operation::Action, stack_intent::IntentState};
 use quorate_wire::{
@@ -28,7 +27,7 @@ use crate::{
     access::principal,
     api::{
         JobApi,
-        common::{apply_to, replayed, version_gate},
+        common::{apply_to, replayed},
     },
     core::{Core, proposer::WriteError, scans},
     request::{name, request_hash_of, span},
@@ -45,7 +44,6 @@ pub(super) async fn serve<R: OperationRequest>(
 ) -> Result<Response<R::Response>, Status> {
     let core = &api.core;
     let wait = request.get_mut().take_wait()?;
-    version_gate::reach(core, Feature::Stacks.since()).await?;
     let mut response = api.router.write(request, |body| record(api, body).boxed(), R::forward).await?;
     let running =
         R::operation(response.get_ref()).filter(|one| one.state() == IntentState::Running && !wait.is_zero());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use quorate_model::{Feature, Name};
+use quorate_model::Name;
 use quorate_state::{State, source, stack::decode_spec};
 use quorate_wire::{
     api::{RollbackStackRequest, StackPruning},
@@ -42,7 +42,7 @@ pub(super) async fn check_images(
     stack: &Stack,
     changed: &BTreeSet<String>,
 ) -> Result<(), ApiError> {
-    let is_run = stack.rest.origin.is_some() && !stack.is_rollback() && view.has(Feature::SelectiveDeploys);
+    let is_run = stack.rest.origin.is_some() && !stack.is_rollback();
     let source = view.source(stack.namespace.as_str(), stack.name.as_str());
     if !is_run || source.is_none_or(|source| source.is_requested && source.retries == 0) {
         return Ok(());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, JobSpec, NodeStatus, job::SERVICE_LABEL};
+use quorate_model::{JobSpec, NodeStatus, job::SERVICE_LABEL};
 use quorate_orchestrator::volumes::standby;
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
@@ -21,7 +21,6 @@ use super::{
     fingerprints,
     images::{self, Tags},
     input::Stack,
-    moved_routes,
     operations::{self, FollowUp, anonymous_volumes},
     origin,
     survey::{self, Survey},
@@ -84,13 +83,11 @@ impl Prepared {
             change.warnings.extend(next.and_then(|next| client_addresses::warning(&after, next.spec()?)));
             change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
         }
-        warn_of_moved_routes(&self.view, &mut steps);
         name_renewed_volumes(&after, stack, &mut steps);
         warn_of_void_standby(&after, stack, &mut steps);
-        let follow_up = if after.has(Feature::Stacks) { follow_up(&self.view, &after, stack)? } else { None };
+        let follow_up = follow_up(&self.view, &after, stack)?;
         let lacks_revision = || {
-            after.has(Feature::Stacks)
-                && !stack.jobs.is_empty()
+            !stack.jobs.is_empty()
                 && !quorate_state::stack::is_recorded(&after, &stack.namespace, stack.name.as_str())
         };
         let is_needed = steps.iter().any(Step::writes)
@@ -99,14 +96,6 @@ impl Prepared {
             || fingerprints::has_news(&self.view, self.key.as_ref(), stack)
             || lacks_revision();
         Ok(Writes { steps, follow_up, is_needed, after })
-    }
-}
-
-fn warn_of_moved_routes(before: &State, steps: &mut [Step]) {
-    for step in steps {
-        if let Some(spec) = &step.spec {
-            step.change.warnings.extend(moved_routes::warnings(before, spec));
-        }
     }
 }
 
@@ -225,8 +214,7 @@ impl JobApi {
         let changed = steps.iter().filter(|step| step.writes());
         let jobs: Vec<&JobSpec> = changed.filter_map(|step| step.spec.as_deref()).collect();
         let is_new = |spec: &&JobSpec| view.job_named(&spec.namespace, &spec.name).is_none();
-        let may_have_project = view.has(Feature::Takeovers)
-            && !stack.is_restore
+        let may_have_project = !stack.is_restore
             && !stack.rest.ignore_compose_project
             && jobs.iter().copied().filter(is_new).any(|spec| spec.labels.contains_key(SERVICE_LABEL));
         let question = survey::question(view, &jobs);

@@ -47,7 +47,7 @@ fn with_placement(
     let view = state.clone();
     let mut diff_bytes = pb::MAX_ITEMS_BYTES / 2;
     for step in steps.iter_mut().filter(|step| step.writes()) {
-        for (_, command) in step.commands.drain(..) {
+        for command in step.commands.drain(..) {
             apply_to(&mut state, now, command)?;
         }
         if let Some(spec) = &step.spec {

@@ -1,9 +1,9 @@
 //! `ListStackRevisions` and `GetStackRevision`.
 
 use quorate_base::Timestamp;
-use quorate_model::{ClusterVersion, Feature, JobSpec, Name, proto::timestamp};
+use quorate_model::{JobSpec, Name, proto::timestamp};
 use quorate_state::{
-    Rejection, State,
+    State,
     pb::{StackJob, StackRevision},
     stack::{decode_spec, was_healthy},
 };
@@ -46,13 +46,8 @@ pub(super) async fn get(
     Ok(pb::GetStackRevisionResponse { meta: Some(core.meta(&view)), revision: Some(revision), sources })
 }
 
-/// Checks that the cluster keeps revisions, and that the stack exists.
+/// Checks that the stack exists.
 fn check_stack(view: &State, namespace: &Name, name: &Name) -> Result<(), ApiError> {
-    if !view.has(Feature::Stacks) {
-        return Err(
-            Rejection::NeedsVersion { needs: ClusterVersion::V4, version: view.settings().version }.into()
-        );
-    }
     if view.stack_jobs(namespace, name.as_str()).next().is_none() {
         let text = format!("there is no stack {namespace}/{name}: quorate compose ls lists the stacks");
         return Err(ApiError::new(Reason::ResourceNotFound, text));

@@ -14,8 +14,8 @@ use std::{
 };
 
 use quorate_model::{
-    ClusterVersion, Feature, Invalid, JobSpec, Name, NodeStatus, Slot, Volume, explain::abbreviate,
-    quantity::memory, volume::overlaps,
+    Invalid, JobSpec, Name, NodeStatus, Slot, Volume, capability, explain::abbreviate, quantity::memory,
+    volume::overlaps,
 };
 use quorate_state::{
     State,
@@ -34,29 +34,17 @@ use crate::relay::locate::runs_containers;
 #[derive(Default)]
 pub(super) struct Survey(pub(super) BTreeMap<Name, Option<LocatedData>>);
 
-/// The capabilities that the cluster version allows and all nodes with Docker have, apart from those that are down.
+/// The capabilities that all nodes with Docker have, apart from those that are down or get no tasks because of their
+/// release. A client chooses by these how it converts a project.
 pub(super) fn common_capabilities(view: &State) -> Vec<String> {
-    if !view.has(Feature::DataRecords) {
-        return Vec::new();
-    }
-    let mut all = quorate_model::capability::supported();
-    all.insert(quorate_model::capability::VOLUME_FILES.to_owned());
-    for node in view
-        .nodes()
-        .map(|node| &**node)
-        .filter(runs_containers)
-        .filter(|node| node.status != NodeStatus::Down)
-    {
+    let mut all = capability::supported();
+    all.insert(capability::VOLUME_FILES.to_owned());
+    let nodes = view.nodes().map(|node| &**node).filter(runs_containers);
+    for node in nodes.filter(|node| node.status != NodeStatus::Down && node.facts.meets_floor()) {
         all.retain(|capability| node.facts.capabilities.contains(capability));
     }
-    if !view.has(Feature::Stacks) {
-        all.remove(&quorate_model::capability::spec_capability(ClusterVersion::V4.0));
-    }
-    if view.has(Feature::Takeovers) {
-        all.insert(quorate_model::capability::SOURCE_INPUTS.to_owned());
-    }
     if view.network_settings().is_overlay() {
-        all.insert(quorate_model::capability::OVERLAY.to_owned());
+        all.insert(capability::OVERLAY.to_owned());
     }
     all.into_iter().collect()
 }

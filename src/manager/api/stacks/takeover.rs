@@ -7,7 +7,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use quorate_model::{
-    Feature, Invalid, Job, JobSpec, JobStatus, Name, Node, NodeStatus, explain::abbreviate, stack::DATA_LABEL,
+    Invalid, Job, JobSpec, JobStatus, Name, Node, NodeStatus, explain::abbreviate, stack::DATA_LABEL,
 };
 use quorate_pki::Checksum;
 use quorate_state::{
@@ -152,9 +152,7 @@ impl JobApi {
             nodes.clear();
         }
         // Every `up` asks, so this is no error. Applying the stack still refuses to leave data behind.
-        if !view.has(Feature::Takeovers)
-            || !access::allows(Permission::UseHostMount, Some(stack.namespace.as_str()))
-        {
+        if !access::allows(Permission::UseHostMount, Some(stack.namespace.as_str())) {
             nodes.clear();
         }
 

@@ -1,6 +1,6 @@
 //! The policies of namespaces, stacks and volumes.
 
-use quorate_model::{Feature, InvalidList, batch::Schedule, protection};
+use quorate_model::{InvalidList, batch::Schedule, protection};
 use quorate_orchestrator::volumes::standby;
 use quorate_state::{
     Resource as _, Stored,
@@ -38,8 +38,7 @@ impl VolumeApi {
         policy.namespace = namespace(&policy.namespace)?.to_string();
         let view = self.core.node.view();
         policy.volume = locations::resolve(&view, &policy.namespace, &policy.volume);
-        policy.covers_paths = view.has(Feature::ProtectedPaths)
-            && access::allows(Permission::UseHostMount, Some(&policy.namespace));
+        policy.covers_paths = access::allows(Permission::UseHostMount, Some(&policy.namespace));
         protection::check_policy(&policy).map_err(refused)?;
         protection::normalize(&mut policy);
         policy

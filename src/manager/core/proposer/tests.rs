@@ -1,20 +1,18 @@
 //! Lanes, batching, admission and version gating.
 
-use std::{collections::BTreeSet, io, pin::pin, sync::Mutex};
+use std::{collections::BTreeSet, pin::pin, sync::Mutex};
 
-use bytes::Bytes;
 use futures::{FutureExt as _, future::join_all, poll};
-use quorate_base::{Rng, id::RequestId, sync::lock};
+use quorate_base::{id::RequestId, sync::lock};
 use quorate_model::{ClusterVersion, JobKind, Name, Settings, TaskId};
-use quorate_state::{Meta, Record, lab};
-use quorate_storage::{LogOptions, MemoryDisk, SnapshotId, Storage};
-use quorate_wire::{status::Reason, store::write_record};
+use quorate_state::lab;
+use quorate_wire::status::Reason;
 use tokio::sync::watch;
 
 use super::*;
 use crate::core::{
     Core,
-    fixtures::{alone, alone_with},
+    fixtures::{alone, alone_below_floor},
 };
 
 impl Proposer {
@@ -145,25 +143,19 @@ async fn a_command_is_pending_until_it_has_its_answer() {
 }
 
 #[tokio::test]
-async fn command_above_the_cluster_version_is_not_proposed() {
-    // Use a snapshot at cluster version 0, which allows no command.
-    let disk = MemoryDisk::new();
-    let opened = Storage::open_memory(&disk, "m1", LogOptions::default(), &mut Rng::seeded(2)).unwrap();
-    let needs = ClusterVersion::V1;
-    let version = ClusterVersion(0);
-    let settings = Arc::new(Settings { version, ..Settings::default() });
-    let meta = Record::Meta(Meta { settings, ..Meta::default() });
-    let start = SnapshotId { index: 0, term: 0 };
-    let head = Bytes::from_static(&[0x12, 0x00]);
-    let write = move |mut out: &mut dyn io::Write| write_record(&meta, &mut out);
-    opened.storage.snapshots.write(start, head, write).await.unwrap();
-    opened.storage.close().await;
+async fn below_the_floor_only_what_leads_to_it_is_proposed() {
     let group = TaskGroup::new("test", |_| {});
-    let core = alone_with(&disk, &group).await;
+    let core = alone_below_floor(&group).await;
+    let submit = |command| core.proposer.submit(user("test"), None, command, 10);
     let last = core.node.log_stats().entries;
-    let written = core.proposer.submit(Actor::User("test".into()), None, Command::MarkState, 10).await;
-    assert_eq!(written.unwrap_err(), WriteError::Rejected(Rejection::NeedsVersion { needs, version }));
+    let refused = submit(service("web", 1)).await.unwrap_err();
+    let too_old = Rejection::NeedsVersion { needs: ClusterVersion::FLOOR, version: ClusterVersion::V1 };
+    assert_eq!(refused, WriteError::Rejected(too_old));
     assert_eq!(core.node.log_stats().entries, last, "it never came to the log");
+    assert_eq!(core.write_failed(refused).reason, Reason::NoLeader, "the caller tries again");
+
+    submit(Command::RaiseVersion { version: ClusterVersion::FLOOR }).await.unwrap();
+    submit(service("web", 1)).await.unwrap();
 }
 
 #[tokio::test]

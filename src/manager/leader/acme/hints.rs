@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use futures::FutureExt as _;
 use instant_acme::Account;
 use quorate_base::{Timestamp, rand::Rng, time::Mono};
-use quorate_model::Feature;
 use quorate_state::{
     State,
     acme::awaits_renewal,
@@ -80,10 +79,7 @@ impl Duty {
 /// The routed certificates whose renewal can be moved.
 fn scheduled(view: &State, now: Timestamp) -> Vec<AcmeCertificate> {
     let stored = acme_names(view).into_keys().filter_map(|name| view.get::<AcmeCertificate>(&name));
-    stored
-        .filter(|one| view.has(Feature::RenewalSchedules) && awaits_renewal(one, now.as_millis()))
-        .cloned()
-        .collect()
+    stored.filter(|one| awaits_renewal(one, now.as_millis())).cloned().collect()
 }
 
 /// A random time in `window`, unless `due_ms` is in it already. The last quarter of the validity is kept for retries.

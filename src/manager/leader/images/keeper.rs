@@ -104,7 +104,7 @@ pub(super) async fn run(duty: Duty) -> Result<(), Infallible> {
 
 async fn plan(duty: &Duty) -> Plan {
     let view = duty.view();
-    if !view.keeps_images() || !view.nodes().any(|node| node.facts.prepares()) {
+    if view.nodes().next().is_none() {
         return Plan::default();
     }
     let now = duty.now(&view);

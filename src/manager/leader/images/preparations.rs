@@ -7,7 +7,7 @@ use futures::{
     future::{AbortHandle, abortable},
     stream::FuturesUnordered,
 };
-use quorate_model::{Feature, JobId, JobVersion, Slot, quantity::memory};
+use quorate_model::{JobId, JobVersion, Slot, quantity::memory};
 use quorate_orchestrator::{MAX_TASKS, preparation::is_obsolete};
 use quorate_state::{
     Resource as _,
@@ -113,7 +113,6 @@ async fn attempt(duty: &Duty, mut record: Preparation) {
             reason,
             "a node could not prepare for a task"
         );
-        let stalled = stalled && duty.core().node.view().has(Feature::StalledPulls);
         record.failures.push(PreparationFailure { node: record.node, reason, permanent, throttled, stalled });
     }
     while !duty.propose(ImageOperation { report: vec![record.clone()], ..Default::default() }).await {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use quorate_model::{Feature, Term};
+use quorate_model::Term;
 use quorate_state::{
     notification::{name_of, queue},
     pb::{AlertEvent, Webhook, WebhookAttempt, WebhookEndpoint, notification_operation::Action},
@@ -148,9 +148,13 @@ impl Sender<'_> {
         } else {
             info!(webhook = name, through, "sent a notification");
         }
-        let substitute = is_substituted && self.core.node.view().has(Feature::SubstituteDeliveries);
-        let attempt =
-            WebhookAttempt { name, through, dropped: message.dropped, error: String::new(), substitute };
+        let attempt = WebhookAttempt {
+            name,
+            through,
+            dropped: message.dropped,
+            error: String::new(),
+            substitute: is_substituted,
+        };
         record(self.core, self.term, attempt).await;
     }
 }

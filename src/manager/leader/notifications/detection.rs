@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use futures::future::join_all;
 use quorate_base::Mono;
-use quorate_model::{Feature, RaftId, Revision, Term};
+use quorate_model::{RaftId, Revision, Term};
 use quorate_orchestrator::alerts::{
     self, CertificateObservation, Checkup, DiskUse, History, ManagerObservation, Observations,
     SiteObservation, StackObservation, Validity,
@@ -103,7 +103,7 @@ impl Observer<'_> {
         };
         let may_change_with_time =
             || self.history.has_problems() || view.count::<OpenAlert>() > 0 || has_silent_member();
-        view.has_webhooks() || (view.tracks_alerts() && (!is_unchanged || may_change_with_time()))
+        view.has_webhooks() || !is_unchanged || may_change_with_time()
     }
 
     async fn refresh(&mut self) {
@@ -143,9 +143,8 @@ impl Observer<'_> {
             managers,
             node_disks: disks.collect(),
             certificates: self.slow.iter().flat_map(|slow| slow.certificates.clone()).collect(),
-            // An older leader would take the alert of a stack or site for one whose subject is gone.
-            stacks: if view.has(Feature::Stacks) { self.stacks(view) } else { Vec::new() },
-            sites: if view.has(Feature::Stacks) { self.sites(view) } else { Vec::new() },
+            stacks: self.stacks(view),
+            sites: self.sites(view),
             runtimes: BTreeMap::new(),
         };
         self.history.weigh(view, &mut seen, now);

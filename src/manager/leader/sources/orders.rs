@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{Feature, source::timeout};
+use quorate_model::source::timeout;
 use quorate_pki::{access_token::AccessToken, keyring::DataKey};
 use quorate_state::{
     pb::{SourceBegin, SourceRecord, SourceRunRecord},
@@ -104,7 +104,7 @@ impl RunSecrets {
             variables: self.variables,
             policies: settings.policies.clone(),
             other_age_identities: self.other_age_identities,
-            basis: view.has(Feature::SelectiveDeploys).then(|| basis(source)),
+            basis: Some(basis(source)),
         };
         SourceOrder { deployment: Some(deployment), ..self.order }
     }

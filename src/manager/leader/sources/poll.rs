@@ -17,7 +17,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A poll that takes longer is only waiting, and goes on without its slot. So a forge that hangs delays others little, and
 /// each slot still accounts for a bounded number of polls.
 const SLOT_TIME: Duration = Duration::from_secs(10);
-const NO_NODE: &str = "no ready node can fetch repositories: start a node, or upgrade the agent of one";
+const NO_NODE: &str = "no ready node can fetch repositories: start a node";
 
 /// The slots of each [`PollKind`].
 pub(super) struct Slots {

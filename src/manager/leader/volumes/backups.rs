@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use quorate_base::sync::lock;
 use quorate_model::{
-    Feature, Task,
+    Task,
     options::BackupOptions,
     protection::{hook_timeout, is_scheduled, verify_every},
 };
@@ -67,10 +67,8 @@ pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Grou
     let name = first_name(group);
     let key = format!("backup {namespace}/{name}");
     let options = policies::backup(view, namespace, group);
-    if view.has(Feature::StackBackups) {
-        remember_job_settings(duty, view, namespace, group);
-        checks::plan(duty, view, namespace, group, &options);
-    }
+    remember_job_settings(duty, view, namespace, group);
+    checks::plan(duty, view, namespace, group, &options);
     if !is_scheduled(&options) {
         return discard_staging(duty, view, namespace, group, key);
     }
@@ -84,7 +82,7 @@ pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Grou
             Action::StartBackup(BackupStart {
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),
-                scheduled: view.has(Feature::StackBackups),
+                scheduled: true,
                 ..Default::default()
             })
         }
@@ -227,7 +225,6 @@ async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Re
         order.share = lock(&duty.shares).take(&location, now);
     }
     let has_share = order.share.is_some();
-    let verified = order.verify;
     let staged = order.keep_staging;
     let action = backup_order::Action::Save(order);
     let result = Box::pin(locks::order(duty, node, (namespace, &options), action, progress)).await;
@@ -239,33 +236,18 @@ async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Re
     let id = result.snapshots.into_iter().next().map(|snapshot| snapshot.id).unwrap_or_default();
     info!(namespace, transfer = transfer.id, backup = id, "uploaded a backup");
 
-    // An agent below cluster version 4 needs a separate order.
-    if verified && !result.verified {
-        let read = duty.copies.backup(
-            node,
-            (namespace, &options),
-            backup_order::Action::Verify(id.clone()),
-            progress,
-        );
-        let unreadable = |error: ApiError| ApiError {
-            message: format!("cannot read backup {id} back: {}", error.message),
-            ..error
-        };
-        read.await.map_err(unreadable)?;
-    }
-    // An agent also reads a backup back if it has found damage in its share.
-    let verified = verified || result.verified;
-    let mut saved = SavedBackup { id, time_ms, location, verified, staged, ..SavedBackup::default() };
     let view = duty.view();
-    if view.has(Feature::StackBackups) {
-        let reports_pause =
-            volume::node(&view, node).is_some_and(|node| node.facts.has(Feature::StackBackups));
-        let left_out = coverage::left_out(&view, namespace, &transfers::group(&view, transfer).jobs);
-        saved.pause_ms = reports_pause.then_some(result.pause_ms);
-        saved.warnings =
-            result.warnings.into_iter().chain(left_out.iter().map(ToString::to_string)).collect();
-    }
-    Ok(saved)
+    let left_out = coverage::left_out(&view, namespace, &transfers::group(&view, transfer).jobs);
+    Ok(SavedBackup {
+        id,
+        time_ms,
+        location,
+        // An agent also reads a backup back if it has found damage in its share.
+        verified: result.verified,
+        staged,
+        pause_ms: Some(result.pause_ms),
+        warnings: result.warnings.into_iter().chain(left_out.iter().map(ToString::to_string)).collect(),
+    })
 }
 
 fn options(view: &State, transfer: &VolumeTransfer) -> Result<BackupOptions, ApiError> {

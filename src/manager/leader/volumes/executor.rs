@@ -75,8 +75,7 @@ async fn copy(duty: &Duty, mirror: &Mirror, progress: &Progress) -> (Ending, Tur
             }
             Some(Occasion::Handover) | None => None,
         };
-        let mirror = Box::new(mirror.for_agents(&duty.view()));
-        duty.copies.mirror(&mirror, progress).await
+        duty.copies.mirror(mirror, progress).await
     };
     let is_wanted = |view: &State| update.is_none_or(|update| update.is_wanted(view));
     let result = duty.watch(&mirror.nodes(), &is_wanted, work.boxed()).await;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::capability;
 use quorate_wire::{
     agent::{self as pb, agent_service_client::AgentServiceClient, session_request, session_response::Body},
     api, common,
@@ -37,7 +38,7 @@ pub(crate) fn hello(node: &str, agent: &str) -> pb::Hello {
         labels: BTreeMap::new(),
         conditions: BTreeMap::new(),
         max_tasks: 0,
-        capabilities: Vec::new(),
+        capabilities: capability::supported().into_iter().collect(),
         devices: Vec::new(),
         kernel: String::new(),
         task_memory_limit: 0,
@@ -111,7 +112,7 @@ impl Agent {
         while all.len() < count {
             let set = match self.next().await {
                 Body::Increment(set) => set,
-                Body::Heard(_) => continue,
+                Body::Heard(_) | Body::OpenRelay(_) => continue,
                 other => panic!("no increment: {other:?}"),
             };
             assert_eq!(set.applies_to, sequence, "increments are chained");
@@ -149,7 +150,7 @@ async fn a_follower_redirects_and_the_leader_assigns() {
     assert!(complete.assignments.is_empty() && !welcome.cluster_id.is_empty());
     cluster.jobs(follower).apply_job(apply(service("web", 3))).await.unwrap();
     let (_, tasks) = agent.assigned(complete.results_in, 3).await;
-    assert!(tasks.iter().all(|t| t.spec.is_some() && t.desired_state == RUNNING && t.job == "web"));
+    assert!(tasks.iter().all(|t| t.spec_id != 0 && t.desired_state == RUNNING && t.job == "web"));
 
     agent.report(tasks[0].task_id, RUNNING, 1).await;
     let ack = loop {

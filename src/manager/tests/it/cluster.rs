@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use quorate_base::{tasks::TaskGroup, test_util::ReservedPort, time::Clock};
 use quorate_manager::{Address, Addresses, Manager, ManagerConfig, StartError};
-use quorate_model::{Name, Settings};
+use quorate_model::{ClusterVersion, Name, Settings};
 use quorate_raft::RaftConfig;
+use quorate_state::State;
 use quorate_wire::api::{
     cluster_service_client::ClusterServiceClient, job_service_client::JobServiceClient,
     node_service_client::NodeServiceClient, task_service_client::TaskServiceClient,
@@ -123,7 +124,11 @@ impl Cluster {
     /// Waits until every running member has the leader's first writes, and returns the leader's index.
     pub(crate) async fn leader(&self) -> usize {
         until("a leader that serves", async || {
-            let all = self.running().all(|m| m.node().view().managers().count() == self.members.len());
+            let is_complete = |view: State| {
+                view.managers().count() == self.members.len()
+                    && view.settings().version >= ClusterVersion::FLOOR
+            };
+            let all = self.running().all(|m| is_complete(m.node().view()));
             let leads = |m: &Member| m.manager.as_ref().is_some_and(|m| m.node().leadership().borrow().me);
             self.members.iter().position(leads).filter(|_| all)
         })

@@ -32,9 +32,14 @@ async fn answer(stage: &mut Stage, digest: Option<String>) {
 }
 
 async fn answer_for(stage: &mut Stage, image: &str, digest: Option<String>) {
-    let mut relay = stage.relay().await;
-    let Order::Resolve(order) = &relay.order else { panic!("an image was to be resolved") };
-    assert_eq!(order.image, image);
+    // The leader also asks the node to prepare for updates.
+    let mut relay = loop {
+        let relay = stage.relay().await;
+        if let Order::Resolve(order) = &relay.order {
+            assert_eq!(order.image, image);
+            break relay;
+        }
+    };
     relay
         .say(match digest {
             Some(digest) => relay_request::Body::Image(pb::ResolvedImage { digest, platforms: Vec::new() }),

@@ -400,23 +400,6 @@ async fn commands_that_cannot_be_are_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_agent_is_not_sent_what_it_would_ignore() {
-    let stage = Stage::set(1, 1).await;
-    let task = format!("t{}", stage.tasks[0]);
-    let message = |status: Status| ApiError::from_status(&status).message;
-
-    let start = api::ForwardPortStart { task: task.clone(), port: 80, validate_only: false };
-    let request = api::ForwardPortRequest { body: Some(api::forward_port_request::Body::Start(start)) };
-    let refused = stage.cluster.tasks(0).forward_port(tokio_stream::iter([request])).await.unwrap_err();
-    assert_eq!(message(refused), "the agent of node n1 is too old to forward ports: upgrade it");
-
-    let start = api::ExecStart { task, command: vec!["a".to_owned()], detach: true, ..Default::default() };
-    let request = api::ExecRequest { body: Some(exec_request::Body::Start(start)) };
-    let refused = stage.cluster.tasks(0).exec(tokio_stream::iter([request])).await.unwrap_err();
-    assert!(message(refused).contains("too old to run a detached or privileged command"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_relay_that_was_requested_in_a_dead_session_is_requested_in_the_next() {
     let mut stage = Stage::set(1, 1).await;
     let responses = stage.read(0, stage.of_job()).await.unwrap();

@@ -84,7 +84,7 @@ async fn an_agent_that_holds_another_set_gets_the_complete_one() {
     let again = complete(&mut agent).await;
     assert_eq!((again.applies_to, again.results_in), (0, newest.results_in + 1), "at the first lie alone");
     assert_eq!((again.assignments.len(), again.set_hash), (tasks.len(), newest.set_hash));
-    assert!(again.assignments.iter().all(|task| task.spec.is_some()));
+    assert!(again.assignments.iter().all(|task| task.spec_id != 0));
     let series = "quorate_agent_resyncs_total{reason=\"mismatch\"}";
     assert_eq!(metric(&cluster, 0, series).await, Some(1.0));
 }

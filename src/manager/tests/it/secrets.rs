@@ -1,14 +1,12 @@
 //! Secrets, their delivery and the data key.
 
-use quorate_model::capability;
 use quorate_pki::{
     Security,
     keyring::{DataKey, KEY_FILE},
 };
 use quorate_wire::{
     agent::{
-        FetchSecretsRequest, Hello, relay_order::Order,
-        secret_delivery_service_client::SecretDeliveryServiceClient,
+        FetchSecretsRequest, relay_order::Order, secret_delivery_service_client::SecretDeliveryServiceClient,
     },
     api::{
         self as pb, config_service_client::ConfigServiceClient, keyring_service_client::KeyringServiceClient,
@@ -29,13 +27,6 @@ use crate::{
 
 fn api(cluster: &Cluster, at: usize) -> Channel {
     channel(&cluster.members[at].addresses.api.to_string())
-}
-
-/// The hello of node n1, whose agent supports secrets.
-fn capable() -> Hello {
-    let mut hello = hello("n1", "a");
-    hello.facts.as_mut().unwrap().capabilities = Vec::from_iter(capability::supported());
-    hello
 }
 
 /// Returns the revision. Retries during an election, as a client does.
@@ -112,9 +103,8 @@ async fn only_the_node_of_a_live_task_gets_its_values() {
     create(&cluster, 0, ["db", "hunter2", ""]).await.unwrap();
     create(&cluster, 0, ["unused", "x", ""]).await.unwrap();
     assert_eq!(reason(create(&cluster, 0, ["big", &"x".repeat(512_001), ""]).await), Reason::ArgumentInvalid);
-    let mut agent = Agent::dial(&cluster, 0, capable()).await;
-    let mut other = Agent::dial(&cluster, 0, hello("n2", "b")).await;
-    let ((_, set), _) = (agent.opened().await, other.opened().await);
+    let mut agent = Agent::dial(&cluster, 0, hello("n1", "a")).await;
+    let (_, set) = agent.opened().await;
     let mut spec = service("web", 1);
     let (container, app) = spec.containers.iter_mut().next().unwrap();
     app.options
@@ -124,6 +114,8 @@ async fn only_the_node_of_a_live_task_gets_its_values() {
     let container = container.clone();
     cluster.jobs(0).apply_job(apply(spec)).await.unwrap();
     let task_id = agent.assigned(set.results_in, 1).await.1[0].task_id;
+    let mut other = Agent::dial(&cluster, 0, hello("n2", "b")).await;
+    other.opened().await;
 
     let fetch = async |node: &str, agent: &str| {
         let request = FetchSecretsRequest {
@@ -183,7 +175,7 @@ async fn an_unprotected_network_carries_configs_but_no_secrets_or_keys() {
 async fn a_tag_is_resolved_with_the_jobs_credentials() {
     let cluster = Cluster::start(1).await;
     create(&cluster, 0, ["login", "u:hunter2", ""]).await.unwrap();
-    let mut agent = Agent::dial(&cluster, 0, capable()).await;
+    let mut agent = Agent::dial(&cluster, 0, hello("n1", "a")).await;
     agent.opened().await;
     let mut spec = service("web", 0);
     let app = spec.containers.values_mut().next().unwrap();

@@ -50,7 +50,7 @@ impl StreamingCall {
     ) -> Result<Response, HttpError> {
         let requests = match self.requests(&parts, body, account).await {
             Ok(requests) => requests,
-            // For compatibility with 0.1.0, a malformed JSON request gets an HTTP error instead of an envelope.
+            // A malformed JSON request gets an HTTP error instead of an envelope.
             Err(error) if self.codec == Codec::Json => return Err(error),
             Err(error) => return Ok(self.fail(error.into_status())),
         };

@@ -1,4 +1,4 @@
-//! Puts tasks' specs into messages, as compactly as the agent understands.
+//! Puts tasks' specs into messages, once for each job version in a session.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,89 +10,16 @@ use quorate_model::{JobId, JobSpec, JobVersion, NodeId, Task};
 use quorate_state::State;
 use quorate_wire::agent as pb;
 
-/// How specs travel in a session.
-#[derive(Debug)]
-pub(super) enum Specs {
-    /// With every task.
-    Repeated,
-    /// Once for a run of equal ones in a message. Holds the position of the last.
-    Runs(Option<usize>),
-    /// Once for each job version.
-    Cached(Cache),
-}
-
 /// The specs that an agent holds.
 #[derive(Debug, Default)]
-pub(super) struct Cache {
+pub(super) struct Specs {
     sent: BTreeMap<(JobId, JobVersion), (u64, Arc<JobSpec>)>,
     last_id: u64,
 }
 
 impl Specs {
-    pub(super) fn new(hello: &pb::Hello) -> Self {
-        if hello.caches_specs {
-            Self::Cached(Cache::default())
-        } else if hello.shares_specs {
-            Self::Runs(None)
-        } else {
-            Self::Repeated
-        }
-    }
-
-    pub(super) const fn are_cached(&self) -> bool {
-        matches!(self, Self::Cached(_))
-    }
-
-    pub(super) const fn begin_message(&mut self) {
-        if let Self::Runs(last) = self {
-            *last = None;
-        }
-    }
-
     /// Adds a task with its spec. Returns false if `admit` refuses the bytes that this takes.
     pub(super) fn add(
-        &mut self,
-        view: &State,
-        task: &Task,
-        message: &mut pb::AssignmentSet,
-        admit: impl FnOnce(usize) -> bool,
-    ) -> bool {
-        let last = match self {
-            Self::Cached(cache) => return cache.add(view, task, message, admit),
-            Self::Runs(last) => Some(last),
-            Self::Repeated => None,
-        };
-        let Some(mut assignment) = pb::assignment(view, task) else { return true };
-        let previous = last.as_ref().and_then(|last| message.assignments.get((**last)?));
-        if previous.is_some_and(|previous| previous.spec == assignment.spec) {
-            assignment.spec = None;
-            assignment.same_spec = true;
-        } else if !admit(assignment.encoded_len()) {
-            return false;
-        } else if let Some(last) = last {
-            *last = Some(message.assignments.len());
-        }
-        message.assignments.push(assignment);
-        true
-    }
-
-    /// Lets the agent forget the specs that none of its tasks has.
-    pub(super) fn release_unused(&mut self, view: &State, node: NodeId, message: &mut pb::AssignmentSet) {
-        let Self::Cached(cache) = self else { return };
-        let mut unseen: BTreeSet<_> = cache.sent.keys().copied().collect();
-        let mut tasks = view.tasks_on(node);
-        while !unseen.is_empty()
-            && let Some(task) = tasks.next()
-        {
-            unseen.remove(&(task.job, task.version));
-        }
-        let unused = cache.sent.extract_if(.., |version, _| unseen.contains(version));
-        message.released_specs.extend(unused.map(|(_, (id, _))| id));
-    }
-}
-
-impl Cache {
-    fn add(
         &mut self,
         view: &State,
         task: &Task,
@@ -116,5 +43,18 @@ impl Cache {
         let spec_id = sent.unwrap_or(self.last_id);
         message.assignments.push(pb::Assignment { spec_id, bindings: Some(bindings), ..bare });
         true
+    }
+
+    /// Lets the agent forget the specs that none of its tasks has.
+    pub(super) fn release_unused(&mut self, view: &State, node: NodeId, message: &mut pb::AssignmentSet) {
+        let mut unseen: BTreeSet<_> = self.sent.keys().copied().collect();
+        let mut tasks = view.tasks_on(node);
+        while !unseen.is_empty()
+            && let Some(task) = tasks.next()
+        {
+            unseen.remove(&(task.job, task.version));
+        }
+        let unused = self.sent.extract_if(.., |version, _| unseen.contains(version));
+        message.released_specs.extend(unused.map(|(_, (id, _))| id));
     }
 }

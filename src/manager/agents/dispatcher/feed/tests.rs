@@ -1,5 +1,6 @@
-//! What each kind of agent is sent.
+//! What an agent is sent.
 
+use prost::Message as _;
 use quorate_model::{JobKind, JobVersion, Resources, Slot, TaskState};
 use quorate_state::{Command, NewTasks, lab};
 
@@ -19,8 +20,8 @@ impl Bed {
         Self { lab, node }
     }
 
-    fn feed(&self, shares_specs: bool, caches_specs: bool) -> Feed {
-        Feed::new(self.node, &pb::Hello { shares_specs, caches_specs, ..Default::default() })
+    fn feed(&self) -> Feed {
+        Feed::new(self.node)
     }
 
     /// Places a job whose spec has a value of `bytes`, and returns its tasks.
@@ -46,21 +47,9 @@ fn increment(feed: &mut Feed, view: &State) -> Option<pb::AssignmentSet> {
 }
 
 #[test]
-fn equal_specs_are_shared_only_with_an_agent_that_asks() {
-    let mut bed = Bed::new();
-    bed.run("shop", "web", 2, 1);
-    bed.run("shop", "db", 2, 1);
-    for share in [false, true] {
-        let sent = bed.feed(share, false).complete(&bed.lab.state).assignments;
-        assert_eq!(sent.iter().map(|one| one.same_spec).collect::<Vec<_>>(), [false, share, false, share]);
-        assert!(sent.iter().all(|one| one.spec.is_none() == one.same_spec));
-    }
-}
-
-#[test]
 fn a_spec_travels_once_per_session_and_is_released_with_its_last_task() {
     let mut bed = Bed::new();
-    let mut feed = bed.feed(true, true);
+    let mut feed = bed.feed();
     bed.run("eve", "wide", 70, LARGE);
     let first = increment(&mut feed, &bed.lab.state).unwrap();
     assert_eq!((first.assignments.len(), first.specs.len()), (70, 1));
@@ -72,21 +61,19 @@ fn a_spec_travels_once_per_session_and_is_released_with_its_last_task() {
 
 #[test]
 fn large_specs_wait_for_the_agent_and_other_orders_do_not() {
-    for caches_specs in [false, true] {
-        let mut bed = Bed::new();
-        let mut feed = bed.feed(true, caches_specs);
-        let large: Vec<_> = (0..5).flat_map(|job| bed.run("eve", &format!("j{job}"), 1, LARGE)).collect();
-        assert_eq!(increment(&mut feed, &bed.lab.state).unwrap().assignments.len(), 3);
-        assert!(feed.has_backlog());
-        let later: Vec<_> = (5..7).flat_map(|job| bed.run("eve", &format!("j{job}"), 1, LARGE)).collect();
-        let small = bed.run("shop", "db", 1, 1);
-        bed.lab.done(Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![large[0]] }).unwrap();
-        let next = increment(&mut feed, &bed.lab.state).unwrap();
-        assert_eq!(ids(&next), [large[0], large[3], large[4], later[0], small[0]]);
-        let rest = feed.increment(&bed.lab.state, BTreeSet::new()).unwrap();
-        assert_eq!(rest.set_hash, set::hash(&set::wanted(&bed.lab.state, bed.node)));
-        assert!(!feed.has_backlog());
-    }
+    let mut bed = Bed::new();
+    let mut feed = bed.feed();
+    let large: Vec<_> = (0..5).flat_map(|job| bed.run("eve", &format!("j{job}"), 1, LARGE)).collect();
+    assert_eq!(increment(&mut feed, &bed.lab.state).unwrap().assignments.len(), 3);
+    assert!(feed.has_backlog());
+    let later: Vec<_> = (5..7).flat_map(|job| bed.run("eve", &format!("j{job}"), 1, LARGE)).collect();
+    let small = bed.run("shop", "db", 1, 1);
+    bed.lab.done(Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![large[0]] }).unwrap();
+    let next = increment(&mut feed, &bed.lab.state).unwrap();
+    assert_eq!(ids(&next), [large[0], large[3], large[4], later[0], small[0]]);
+    let rest = feed.increment(&bed.lab.state, BTreeSet::new()).unwrap();
+    assert_eq!(rest.set_hash, set::hash(&set::wanted(&bed.lab.state, bed.node)));
+    assert!(!feed.has_backlog());
 }
 
 #[test]
@@ -96,24 +83,13 @@ fn a_complete_set_names_every_task_and_the_remaining_specs_follow() {
         bed.run("eve", &format!("j{job}"), 1, LARGE);
     }
     bed.run("shop", "db", 1, 1);
-    let mut feed = bed.feed(true, true);
+    let mut feed = bed.feed();
     let complete = feed.complete(&bed.lab.state);
     let follows: Vec<bool> = complete.assignments.iter().map(|one| one.spec_follows).collect();
     assert_eq!(follows, [false, false, false, true, true, false]);
     let rest = increment(&mut feed, &bed.lab.state).unwrap();
     assert_eq!((rest.specs.len(), rest.set_hash), (2, complete.set_hash));
     assert!(increment(&mut feed, &bed.lab.state).is_none());
-}
-
-#[test]
-fn an_older_agent_gets_a_complete_set_that_it_can_read() {
-    let mut bed = Bed::new();
-    bed.run("eve", "wide", 70, LARGE);
-    bed.run("shop", "db", 1, 1);
-    let complete = bed.feed(false, false).complete(&bed.lab.state);
-    assert!(complete.encoded_len() < 64 << 20);
-    assert_eq!(complete.assignments.len(), 71);
-    assert!(complete.assignments.iter().any(|one| one.job == "db" && one.spec.is_some()));
 }
 
 fn ids(message: &pb::AssignmentSet) -> Vec<TaskId> {
@@ -132,7 +108,7 @@ fn an_agent_that_missed_changes_gets_only_those() {
     bed.lab.done(Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![old[0]] }).unwrap();
     bed.lab.report(old[1], TaskState::Failed).unwrap();
     bed.lab.done(Command::RemoveTasks { tasks: vec![old[1]] }).unwrap();
-    let mut feed = bed.feed(true, true);
+    let mut feed = bed.feed();
     feed.assume_current(&bed.lab.state);
     // The agent skips this increment, because the check before it failed.
     let new = bed.run("shop", "db", 1, 1);
@@ -150,7 +126,7 @@ fn a_set_is_not_resumed_when_its_differences_would_not_say_everything() {
     let tasks = bed.run("shop", "web", 1, 1);
     let current = held(&set::wanted(&bed.lab.state, bed.node));
     let checked = |bed: &Bed| {
-        let mut feed = bed.feed(true, true);
+        let mut feed = bed.feed();
         feed.assume_current(&bed.lab.state);
         feed
     };
@@ -172,17 +148,14 @@ fn a_set_is_not_resumed_when_its_differences_would_not_say_everything() {
 #[test]
 fn a_request_for_a_container_reaches_the_agent_also_after_a_leader_change() {
     use quorate_state::pb::{ControlAction, ControlOperation};
-    let mut lab = lab::Lab::newest();
-    let mut facts = lab::facts(Resources { cpu_millis: 8_000, memory_bytes: 8 << 30 });
-    facts.capabilities.insert(quorate_model::capability::CONTROL.to_owned());
-    let mut bed = Bed { node: lab.node_with(1, facts).unwrap(), lab };
+    let mut bed = Bed::new();
     let tasks = vec![bed.run("shop", "web", 2, 1)[0].0];
-    let mut old = bed.feed(true, true);
+    let mut old = bed.feed();
     let hash = old.complete(&bed.lab.state).set_hash;
     bed.lab
         .done(ControlOperation { tasks, action: ControlAction::Pause.into(), ..Default::default() }.into())
         .unwrap();
-    let mut new = bed.feed(true, true);
+    let mut new = bed.feed();
     new.assume_current(&bed.lab.state);
     for sent in [increment(&mut old, &bed.lab.state), new.increment(&bed.lab.state, BTreeSet::new())] {
         let sent = sent.unwrap();

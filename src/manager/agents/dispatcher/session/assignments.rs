@@ -144,7 +144,7 @@ impl Session {
             fence: Some(self.fence()),
             applies_to: sequence - 1,
             results_in: sequence,
-            position: self.position(view),
+            position: Some(self.position(view)),
             ..set
         }
     }

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Mutex};
 
 use quorate_base::{sync::lock, time::Mono};
-use quorate_model::{Feature, NodeId, TaskId};
+use quorate_model::{NodeId, TaskId};
 use quorate_state::{State, fencing};
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{self as pb, session_response};
@@ -12,9 +12,7 @@ use tracing::warn;
 
 use super::{Open, Session, SessionError};
 use crate::agents::{
-    dispatcher::{
-        Managers, agent_addresses, duplicates::Claim, inbox::Resync, managers_of, outbox::Queued, stalls,
-    },
+    dispatcher::{Managers, agent_addresses, duplicates::Claim, inbox::Resync, managers_of, outbox::Queued},
     liveness::{self, BEATS_PER_LEASE},
 };
 
@@ -25,14 +23,13 @@ const BEATS_PER_ACK: u32 = 2;
 pub(super) struct Heartbeats {
     claim: Claim,
     last: Mono,
-    count: u64,
     /// The highest sequence number that the agent has applied.
     acked: u64,
 }
 
 impl Heartbeats {
     pub(super) const fn new(claim: Claim, now: Mono) -> Self {
-        Self { claim, last: now, count: 0, acked: 0 }
+        Self { claim, last: now, acked: 0 }
     }
 }
 
@@ -66,14 +63,7 @@ impl Session {
         let interval = liveness::stretched_lease(&view) / BEATS_PER_LEASE;
         metrics::agent_heartbeat_lag(now.since(heartbeats.last).saturating_sub(interval));
         heartbeats.last = now;
-        heartbeats.count += 1;
-        if heartbeats.count.is_multiple_of(BEATS_PER_LEASE.into()) {
-            open.source.acks.remind();
-        }
-        let is_stalled = self.check_progress(open, heartbeats, &beat);
-        if is_stalled && !view.has(Feature::StalledNodes) {
-            beat.warnings.insert(0, stalls::WARNING.to_owned());
-        }
+        self.check_progress(open, heartbeats, &beat);
         beat.warnings.extend(heartbeats.claim.beat(now));
         let request = beat.lease_request;
         let is_own = |task| view.task(TaskId(task)).is_some_and(|task| task.node == Some(open.node));
@@ -92,12 +82,12 @@ impl Session {
         }
     }
 
-    /// Compares what the agent has applied with what it was sent. Returns whether it is stalled.
-    fn check_progress(&self, open: &Open, heartbeats: &mut Heartbeats, beat: &pb::Heartbeat) -> bool {
+    /// Compares what the agent has applied with what it was sent.
+    fn check_progress(&self, open: &Open, heartbeats: &mut Heartbeats, beat: &pb::Heartbeat) {
         let sent = *lock(&open.sent);
         // Waiting for the first set is no progress, and no fault of the agent.
         if sent.sequence == 0 {
-            return false;
+            return;
         }
         if beat.applied_sequence == sent.sequence && beat.set_hash != sent.hash {
             let node = &open.source.name;
@@ -111,19 +101,17 @@ impl Session {
         if has_progressed {
             self.dispatcher.stalls.progressed(open.node);
             open.update_stalled(false);
-            return false;
+        } else {
+            self.note_no_progress(open);
         }
-        self.note_no_progress(open)
     }
 
-    /// Records a contact without progress, and returns whether there has been none for too long.
-    pub(super) fn note_no_progress(&self, open: &Open) -> bool {
+    /// Records a contact without progress, and marks the node as stalled if there has been none for too long.
+    pub(super) fn note_no_progress(&self, open: &Open) {
         let now = self.dispatcher.core.clock.monotonic();
-        let is_stalled = self.dispatcher.stalls.waiting(open.node, now, self.lease);
-        if is_stalled {
+        if self.dispatcher.stalls.waiting(open.node, now, self.lease) {
             open.update_stalled(true);
         }
-        is_stalled
     }
 
     /// Responds to lease requests. Single-instance tasks run on a granted lease, so only a confirmed leader grants one.
@@ -158,7 +146,7 @@ impl Session {
             replaced_orphans: self.dispatcher.heartbeats.replaced_orphans(view, node),
             cluster_version: view.settings().version.0,
             stretch: liveness::stretch(view),
-            position: self.position(view),
+            position: Some(self.position(view)),
         };
         // Do not block: the next response carries the same information.
         if self.outbox.try_send(Queued::control(session_response::Body::Heard(heard))).is_ok() {

@@ -3,14 +3,13 @@
 use std::{convert::Infallible, time::Duration};
 
 use quorate_base::{Backoff, Rng, sync::lock};
-use quorate_model::{
-    ClusterVersion, Feature, InvalidList, Name, NodeCondition, NodeFacts, NodeId, NodeStatus,
-};
+use quorate_model::{BelowFloor, InvalidList, Name, NodeCondition, NodeFacts, NodeId, NodeStatus, task::cut};
 use quorate_state::{Actor, Command, Receipt, Rejection, State};
 use quorate_wire::{agent as pb, status::Reason};
 
 use super::{Open, Session, SessionError};
 use crate::{
+    access::limits::Rate,
     agents::{
         dispatcher::{duplicates::Claim, stalls},
         liveness,
@@ -20,6 +19,9 @@ use crate::{
 
 /// The pause before a write that the log was too slow for is repeated.
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(2));
+
+/// How often the refusal of one older agent is logged. It tries again every few seconds.
+const REFUSAL_WARNINGS: Rate = Rate { interval: Duration::from_secs(600), burst: 1 };
 
 /// An agent that may have a session.
 pub(super) struct Admitted {
@@ -37,15 +39,8 @@ pub(super) struct RecordUpdates {
     facts: Option<Box<pb::NodeFacts>>,
     /// The facts that this session registered last.
     registered: Box<NodeFacts>,
-    deferred: Option<Box<DeferredFacts>>,
     /// Whether the node is stalled, once the session has shown it.
     stalled: Option<bool>,
-}
-
-/// Facts that the cluster version did not allow to be stored in full.
-struct DeferredFacts {
-    version: ClusterVersion,
-    facts: pb::NodeFacts,
 }
 
 /// A hello that passed validation.
@@ -56,7 +51,6 @@ struct Registration {
     facts: NodeFacts,
     /// Whether that node is ready and has these facts.
     is_current: bool,
-    deferred: Option<Box<DeferredFacts>>,
 }
 
 /// A node whose record has the agent's facts.
@@ -64,7 +58,6 @@ struct Registered {
     node: NodeId,
     name: Name,
     facts: Box<NodeFacts>,
-    deferred: Option<Box<DeferredFacts>>,
 }
 
 impl Open {
@@ -81,8 +74,14 @@ impl Open {
 }
 
 impl Session {
-    /// Checks the agent's identity and registers its node. `None` if the agent is gone first, or knows a newer state.
+    /// Checks the agent's identity and registers its node. `None` if the agent is gone first, is too old, or knows a
+    /// newer state.
     pub(super) async fn admit(&self, hello: &pb::Hello) -> Result<Option<Admitted>, SessionError> {
+        // Before the claim, whose refusal makes an agent stop its containers.
+        if let Some(refusal) = self.check_floor(hello) {
+            self.send(pb::session_response::Body::Refusal(refusal)).await?;
+            return Ok(None);
+        }
         let claim = tokio::select! {
             biased;
             claim = self.claim_identity(hello) => claim?,
@@ -100,14 +99,30 @@ impl Session {
             // Most often: this manager just lost its leadership.
             self.send(self.dispatcher.redirect()).await?;
         }
-        let Registered { node, name, facts, deferred } = registered?;
+        let Registered { node, name, facts } = registered?;
         // An abandoned attempt must not supersede the session of a later one.
         if self.outbox.is_closed() {
             return Ok(None);
         }
         let agent = hello.agent_id.clone();
-        let record = RecordUpdates { agent, facts: None, registered: facts, deferred, stalled: None };
+        let record = RecordUpdates { agent, facts: None, registered: facts, stalled: None };
         Ok(Some(Admitted { node, name, claim, record }))
+    }
+
+    /// The refusal of an agent below the version floor. Every release logs a refusal without flags, leaves its containers
+    /// and data alone, and tries again later.
+    fn check_floor(&self, hello: &pb::Hello) -> Option<pb::Refusal> {
+        // Invalid facts are reported by the registration.
+        if NodeFacts::try_from(hello.facts.clone()?).ok()?.meets_floor() {
+            return None;
+        }
+        let node = cut(&hello.node, 64).to_owned();
+        let message = BelowFloor::Agents(vec![node.clone()]).to_string();
+        let now = self.dispatcher.core.clock.monotonic();
+        if self.dispatcher.floor_warnings.admit(node, REFUSAL_WARNINGS, now).is_ok() {
+            tracing::warn!("refused an agent: {message}");
+        }
+        Some(pb::Refusal { reason: Reason::WrongState.to_string(), message, ..pb::Refusal::default() })
     }
 
     /// Refuses the agent if another one with its identity is alive.
@@ -127,7 +142,7 @@ impl Session {
     /// Validates the agent and writes its facts to the log if they changed.
     async fn register(&self, hello: &pb::Hello) -> Result<Registered, SessionError> {
         let validated = validate(&self.dispatcher.core.node.view(), hello);
-        let Registration { name, known, facts, is_current, deferred } = match validated {
+        let Registration { name, known, facts, is_current } = match validated {
             Ok(registration) => registration,
             Err((reason, message)) => return self.refuse(reason, message).await,
         };
@@ -135,12 +150,12 @@ impl Session {
         if let Some(node) = known {
             self.leading.liveness.heard(node);
             if is_current {
-                return Ok(Registered { node, name, facts: Box::new(facts), deferred });
+                return Ok(Registered { node, name, facts: Box::new(facts) });
             }
         }
         match self.write_record(known, &name, &hello.agent_id, facts.clone()).await {
             Ok(committed) => match committed.receipt {
-                Receipt::Node { id } => Ok(Registered { node: id, name, facts: Box::new(facts), deferred }),
+                Receipt::Node { id } => Ok(Registered { node: id, name, facts: Box::new(facts) }),
                 other => self.refuse(Reason::Internal, format!("unexpected receipt {other:?}")).await,
             },
             Err(WriteError::Rejected(rejection @ Rejection::NodeNameTaken { .. })) => {
@@ -197,40 +212,32 @@ impl Session {
         }
     }
 
-    /// Registers new facts, or the deferred ones if the cluster version has risen.
+    /// Registers the agent's new facts, if it has sent any.
     async fn write_facts(&self, open: &Open) -> Result<(), SessionError> {
-        let version = self.dispatcher.core.node.view().settings().version;
         let hello = {
             let mut record = lock(&open.record);
-            let storable = record.deferred.take_if(|deferred| deferred.version < version);
-            let newest = record.facts.take().map(|facts| *facts);
-            let Some(facts) = newest.or(storable.map(|deferred| deferred.facts)) else { return Ok(()) };
+            let Some(facts) = record.facts.take() else { return Ok(()) };
             let node = open.source.name.to_string();
-            pb::Hello { node, agent_id: record.agent.clone(), facts: Some(facts), ..pb::Hello::default() }
+            pb::Hello { node, agent_id: record.agent.clone(), facts: Some(*facts), ..pb::Hello::default() }
         };
-        let Registered { facts, deferred, .. } = self.register(&hello).await?;
-        let mut record = lock(&open.record);
-        record.registered = facts;
-        record.deferred = deferred;
+        let Registered { facts, .. } = self.register(&hello).await?;
+        lock(&open.record).registered = facts;
         Ok(())
     }
 
-    /// Writes the registered facts again if the record differs, with the `stalled` condition if the cluster version can
-    /// store it. A write of an earlier session can commit after this session has found the record current.
+    /// Writes the registered facts again, with the `stalled` condition, if the record differs. A write of an earlier
+    /// session can commit after this session has found the record current.
     async fn correct_record(&self, open: &Open) -> Result<(), SessionError> {
         let (agent, mut facts, shown) = {
             let record = lock(&open.record);
             (record.agent.clone(), (*record.registered).clone(), record.stalled)
         };
-        let (node, can_store_stall) = {
-            let view = self.dispatcher.core.node.view();
-            (view.node(open.node).cloned(), view.has(Feature::StalledNodes))
-        };
+        let node = self.dispatcher.core.node.view().node(open.node).cloned();
         let Some(node) = node.filter(|node| node.status == NodeStatus::Ready && node.agent == agent) else {
             return Ok(());
         };
         let was_stalled = node.facts.conditions.get(&NodeCondition::Stalled);
-        let stall = match (shown.filter(|_| can_store_stall), was_stalled) {
+        let stall = match (shown, was_stalled) {
             (Some(true), None) => {
                 tracing::warn!(node = %node.name, "{}", stalls::DESCRIPTION);
                 Some(stalls::DESCRIPTION.to_owned())
@@ -274,16 +281,12 @@ fn validate(view: &State, hello: &pb::Hello) -> Result<Registration, (Reason, St
     let known = view.node_named(&name).filter(|known| known.agent == hello.agent_id);
     let stall = known.and_then(|known| known.facts.conditions.get(&NodeCondition::Stalled));
     facts.conditions.extend(stall.map(|text| (NodeCondition::Stalled, text.clone())));
-    let version = view.settings().version;
-    let deferred = (facts.required_version() > version)
-        .then(|| Box::new(DeferredFacts { version, facts: (&facts).into() }));
-    let facts = facts.limited_to(version);
     let is_current = known.is_some_and(|known| known.status == NodeStatus::Ready && known.facts == facts);
     let known = known.map(|known| known.id);
     if !is_current && let Some(message) = known.and_then(|node| unsupported_task(view, node, &facts)) {
         return Err(invalid(message));
     }
-    Ok(Registration { name, known, facts, is_current, deferred })
+    Ok(Registration { name, known, facts, is_current })
 }
 
 /// Why a downgraded agent must not get the node's tasks: it would start them without the fields that it does not know.

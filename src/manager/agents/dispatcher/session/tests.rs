@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use quorate_base::tasks::TaskGroup;
-use quorate_model::{ClusterVersion, Epoch, JobKind, JobVersion, Slot, TaskId, Term, capability};
+use quorate_model::{BelowFloor, Epoch, JobKind, JobVersion, Slot, TaskId, Term, capability};
 use quorate_state::{Actor, Command, NewTasks, State, lab};
 use quorate_telemetry::recorder;
 use quorate_wire::common;
@@ -58,6 +58,7 @@ fn hello() -> Box<pb::Hello> {
         agent_version: "test".to_owned(),
         runtimes: [("docker".to_owned(), "1".to_owned())].into(),
         capacity: Some(common::Resources { cpu_millis: 4000, memory_bytes: 8 << 30 }),
+        capabilities: capability::supported().into_iter().collect(),
         ..pb::NodeFacts::default()
     };
     Box::new(pb::Hello {
@@ -330,20 +331,22 @@ fn an_idle_session_takes_little_memory() {
 }
 
 #[tokio::test]
-async fn capabilities_are_stored_once_the_cluster_version_allows_them() {
+async fn an_agent_below_the_floor_is_refused_before_anything_is_written() {
     let bed = Bed::new().await;
-    bed.dispatcher.start_term(bed.leading.fence.term, &bed.group);
+    let before = bed.core.node.view().applied();
     let mut hello = hello();
-    hello.facts.as_mut().unwrap().capabilities = capability::supported().into_iter().collect();
+    hello.facts.as_mut().unwrap().capabilities = [2, 3, 4].map(capability::spec_capability).into();
     let (session, mut answers) = bed.session(8);
-    let stored = |view: &State| view.nodes().next().unwrap().facts.capabilities.clone();
-    beside(session.run(hello, inbound(Vec::new())), async {
-        answers.recv().await.unwrap();
-        assert!(stored(&bed.core.node.view()).is_empty(), "a version 1 follower would drop them and diverge");
-        bed.write(Command::RaiseVersion { version: ClusterVersion::V2 }).await;
-        bed.reaches(|view| stored(view) == capability::supported()).await;
-    })
-    .await;
+    session.run(hello, inbound(Vec::new())).await.expect("an error would be logged at every attempt");
+    let refusal = pb::Refusal {
+        reason: Reason::WrongState.to_string(),
+        message: BelowFloor::Agents(vec!["n1".to_owned()]).to_string(),
+        // This would make the agent stop its containers.
+        duplicate: false,
+        ..pb::Refusal::default()
+    };
+    assert_eq!(read(&mut answers, Some).await, session_response::Body::Refusal(refusal));
+    assert_eq!(bed.core.node.view().applied(), before);
 }
 
 #[tokio::test]
@@ -377,9 +380,6 @@ async fn no_lease_is_granted_while_a_verdict_waits_to_commit() {
 #[tokio::test]
 async fn a_node_that_applies_nothing_takes_no_tasks_until_it_does() {
     let bed = Bed::new().await;
-    for version in [ClusterVersion::V2, ClusterVersion::V3] {
-        bed.write(Command::RaiseVersion { version }).await;
-    }
     let (session, mut answers) = bed.session(8);
     let (say, said) = mpsc::channel(1);
     let takes_tasks = |view: &State| view.nodes().all(|node| node.takes_tasks());

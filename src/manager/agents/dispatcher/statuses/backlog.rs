@@ -67,14 +67,13 @@ struct Waiting {
 }
 
 impl Backlog {
-    /// Adds statuses, and returns how many of their tasks had none waiting.
-    pub(super) fn add(&mut self, source: &Arc<Source>, entries: Vec<Entry>, now: Mono) -> usize {
+    /// Adds statuses. A task's newer one replaces the one that waits.
+    pub(super) fn add(&mut self, source: &Arc<Source>, entries: Vec<Entry>, now: Mono) {
         let waiting = self.nodes.entry(source.node).or_insert_with(|| {
             self.by_arrival.push_back(source.node);
             Waiting { source: source.clone(), entries: BTreeMap::new(), rank: None, prompt_since: None }
         });
         waiting.source = source.clone();
-        let before = waiting.entries.len();
         let mut rank = waiting.rank;
         for entry in entries {
             self.arrivals += 1;
@@ -95,7 +94,6 @@ impl Backlog {
             waiting.prompt_since = Some(now);
             self.prompt.by_age.insert((now, source.node));
         }
-        waiting.entries.len() - before
     }
 
     /// Since when prompt statuses have been waiting. Those of large jobs are expected to wait, and ration no other work.

@@ -70,13 +70,10 @@ fn the_statuses_of_large_jobs_ration_no_other_work() {
 fn the_newest_status_of_a_task_waits_in_the_place_of_its_first() {
     let mut backlog = Backlog::default();
     let first = source(1);
-    assert_eq!(backlog.add(&first, vec![entry(9_000, 1, Urgency::HIGHEST)], now()), 1);
+    backlog.add(&first, vec![entry(9_000, 1, Urgency::HIGHEST)], now());
     backlog.add(&first, routine(0..MAX_WRITE as u64), now());
     backlog.add(&source(2), routine(0..1), now());
-    assert_eq!(
-        backlog.add(&first, vec![entry(9_000, 3, Urgency::LOWEST), entry(9_000, 2, Urgency::LOWEST)], now()),
-        0
-    );
+    backlog.add(&first, vec![entry(9_000, 3, Urgency::LOWEST), entry(9_000, 2, Urgency::LOWEST)], now());
     assert!(backlog.waiting_since().is_some());
     let batches: Vec<Batch> = std::iter::from_fn(|| backlog.take_oldest()).collect();
     let sizes: Vec<_> = batches.iter().map(|batch| (batch.source.node.0, batch.reports.len())).collect();
@@ -118,14 +115,6 @@ fn a_resent_status_needs_no_write_and_a_waiting_one_is_not_acknowledged() {
     assert!(statuses.next(&InFlight::default()).is_none());
 
     assert_eq!(receive(3, String::new()), None);
-    source.acks.remind();
-    assert_eq!(source.acks.next().now_or_never(), None);
-    source.acks.remind();
-    assert_eq!(
-        source.acks.next().now_or_never(),
-        Some(pb::StatusAck::default()),
-        "an older agent keeps waiting"
-    );
 }
 
 #[tokio::test]

@@ -4,8 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message as _;
 use quorate_model::{
-    Feature, Job, JobSpec, JobStatus, Revision, dependency::start_order, secret::Reference,
-    stack::STACK_LABEL,
+    Job, JobSpec, JobStatus, Revision, dependency::start_order, secret::Reference, stack::STACK_LABEL,
 };
 use quorate_state::{
     Command, State,
@@ -53,14 +52,11 @@ impl Draft<'_> {
         errors.into_result(stack)
     }
 
-    /// Frees the ports and routes that move between the stack's jobs. That is safe only if all steps commit together.
+    /// Frees the ports and routes that move between the stack's jobs. That is safe because all steps commit together.
     fn hand_over(&mut self) -> Result<(), ApiError> {
-        if !self.state.has(Feature::Stacks) {
-            return Ok(());
-        }
         for handover in quorate_state::stack::handovers(&self.state, &self.stack.jobs) {
             let mut step = Step::default();
-            self.run(&mut step, "release", stack_operation::Action::HandOver(handover).into())?;
+            self.run(&mut step, stack_operation::Action::HandOver(handover).into())?;
             self.steps.push(step);
         }
         Ok(())
@@ -83,9 +79,7 @@ impl Draft<'_> {
     /// the expected edit, because each of them is an edit itself.
     fn try_job(&mut self, mut spec: JobSpec) -> Result<Step, ApiError> {
         let mut step = Step::new("job", spec.name.as_str(), StackAction::Create);
-        let request = without_digests(&spec);
-        step.hash = pb::fingerprint("ApplyStack", &request);
-        step.bytes = request.encoded_len();
+        let request = pb::ApplyJobRequest { spec: Some((&spec).into()), ..Default::default() };
         step.audit = self.authorize("JobService/ApplyJob", request.encode_to_vec())?;
         admission::job(&self.state, &spec, || self.key.cloned())?;
         settle_stop_signals(&self.state, &mut spec);
@@ -105,22 +99,18 @@ impl Draft<'_> {
                     purge: false,
                     expect: expect.take(),
                 };
-                self.run(&mut step, "stop", stop)?;
+                self.run(&mut step, stop)?;
             }
         }
         let revert = old.as_deref().and_then(|old| self.revert_to(old, &spec, expect));
-        self.run(
-            &mut step,
-            "apply",
-            revert.unwrap_or_else(|| Command::ApplyJob { spec: spec.clone(), expect }),
-        )?;
+        self.run(&mut step, revert.unwrap_or_else(|| Command::ApplyJob { spec: spec.clone(), expect }))?;
         if let Some(old) = &old
             && let Some(restart) = restart::needed(&self.state, self.stack, old, &spec)
         {
             let is_first_write = !step.writes();
             let expect = is_first_write.then_some(old.edited.0);
             let restart = rollout_operation::Kind::Restart(RolloutRestart { expect, ..restart });
-            self.run(&mut step, "restart", restart.into())?;
+            self.run(&mut step, restart.into())?;
         }
         self.hold_back(&mut step, &spec.name, &before)?;
         if old.is_some() {
@@ -157,7 +147,7 @@ impl Draft<'_> {
             let mut following =
                 container.references().filter(|reference| reference.fixed_version().is_none());
             following.any(|reference| {
-                if self.state.keeps_images() && container.only_pulls_with(&reference.key()) {
+                if container.only_pulls_with(&reference.key()) {
                     return false;
                 }
                 let latest = self.latest_own_version(stored, &reference);
@@ -185,12 +175,10 @@ impl Draft<'_> {
         self.survey.check_room(&before, spec).map_err(invalid)?;
         for locate in self.survey.locate(&before, spec, self.stack.is_restore, warnings).map_err(invalid)? {
             let mut step = Step::new("location", &locate.location, StackAction::Create);
-            step.hash = pb::fingerprint("ApplyStack", &locate.location);
-            step.bytes = locate.encoded_len();
             let command = Command::from(volume_operation::Action::Locate(locate));
             // The last check compares the new spec with the stored one, and must see the new locations too.
             apply_to(&mut before, self.now, command.clone())?;
-            self.run(&mut step, "locate", command)?;
+            self.run(&mut step, command)?;
             self.steps.push(step);
         }
         survey::check_nodes(&before, spec, warnings).map_err(invalid)
@@ -208,14 +196,4 @@ fn order(state: &State, jobs: &[JobSpec]) -> Vec<usize> {
     let index_of = |name: &str| indexes.get(name).copied();
     let roots = others.into_iter().chain(growing).filter_map(|spec| index_of(spec.name.as_str()));
     start_order(roots, |index| jobs[index].job_options.depends_on.iter().filter_map(|one| index_of(&one.job)))
-}
-
-/// The request that a step is hashed and authorized as. A retry may resolve a tag to another digest, and must still
-/// have the same hash.
-fn without_digests(spec: &JobSpec) -> pb::ApplyJobRequest {
-    let mut sent = pb::JobSpec::from(spec);
-    for container in sent.containers.values_mut() {
-        container.digest.clear();
-    }
-    pb::ApplyJobRequest { spec: Some(sent), ..Default::default() }
 }

@@ -1,4 +1,4 @@
-//! Which of a stack's jobs start, wait or restart, apart from what their specs cause. It needs cluster version 4.
+//! Which of a stack's jobs start, wait or restart, apart from what their specs cause.
 
 use prost::Message as _;
 use quorate_model::{Job, JobKind, JobSpec, JobStatus, JobVersion, Name};
@@ -40,20 +40,16 @@ impl Draft<'_> {
                 admission::job(&before, spec, || self.key.cloned())?;
             }
             let expect = self.expected_edit(name.as_str(), Some(&job));
-            self.run(&mut step, "start", revert(&job, version.0, Some(expect.0)))?;
+            self.run(&mut step, revert(&job, version.0, Some(expect.0)))?;
             // That version may have had another number of replicas.
             if let Some(JobKind::Service { replicas: newest }) = job.spec().map(|spec| spec.kind) {
                 replicas.get_or_insert(newest);
             }
         } else if starts && needs_rerun(&before, &job) {
-            self.run(&mut step, "rerun", restart(&job))?;
+            self.run(&mut step, restart(&job))?;
         }
         if let Some(replicas) = replicas {
-            self.run(
-                &mut step,
-                "scale",
-                Command::ScaleJob { namespace, name: name.clone(), replicas, expect: None },
-            )?;
+            self.run(&mut step, Command::ScaleJob { namespace, name: name.clone(), replicas, expect: None })?;
         }
         self.hold_back(&mut step, name, &before)?;
         step.report_update();
@@ -91,11 +87,7 @@ impl Draft<'_> {
             }
             _ => {}
         }
-        self.run(
-            step,
-            "hold",
-            Command::DeleteJob { namespace, name: name.clone(), purge: false, expect: None },
-        )
+        self.run(step, Command::DeleteJob { namespace, name: name.clone(), purge: false, expect: None })
     }
 
     /// Adds what depends on the steps of other jobs. `before` is the state without any step.
@@ -110,7 +102,7 @@ impl Draft<'_> {
                 .and_then(|name| written.job_named(&self.stack.namespace, name));
             let Some((job, spec)) = job.and_then(|job| Some((job, job.spec()?))) else { continue };
             if follows_update(before, &written, job, spec) {
-                self.run(step, "follow", restart(job))?;
+                self.run(step, restart(job))?;
             }
             let dependencies = self.skipped_dependencies(spec);
             if !dependencies.is_empty() {
@@ -119,7 +111,7 @@ impl Draft<'_> {
                     job: job.name.to_string(),
                     dependencies,
                 };
-                self.run(step, "skip", Action::SkipDependencies(skip).into())?;
+                self.run(step, Action::SkipDependencies(skip).into())?;
             }
             // The follow-up replaces exited replicas, and renews the volumes of a job that is stopped already.
             let is_followed_up = || self.stack.renews_volumes(&job.name) || needs_refill(&written, job);

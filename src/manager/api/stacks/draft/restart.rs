@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{Feature, Job, JobSpec};
+use quorate_model::{Job, JobSpec};
 use quorate_orchestrator::{conditions::is_exited_server, stack::needs_refill};
 use quorate_state::{State, pb::RolloutRestart};
 use quorate_wire::api as pb;
@@ -22,7 +22,7 @@ pub(super) fn needed(state: &State, stack: &Stack, old: &Job, wanted: &JobSpec) 
     let has_new_image = is_pulled && !digests.is_empty();
     let is_requested = stack.rest.recreate.iter().any(|name| name == job.name.as_str());
     // The follow-up replaces exited replicas, and leaves the running ones alone.
-    let is_refilled = || state.has(Feature::Stacks) && needs_refill(state, job);
+    let is_refilled = || needs_refill(state, job);
     let is_down = || pb::job(state, job).has_failed || is_exited_server(state, job);
     let is_retried = || stack.starts(&job.name) && is_down() && !is_refilled();
     let needs_restart = is_requested || has_new_image || is_retried();

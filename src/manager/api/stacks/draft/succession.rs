@@ -1,7 +1,7 @@
 //! The steps for the jobs that leave a stack, and for what its jobs take over from each other.
 
 use prost::Message as _;
-use quorate_model::{Feature, Invalid, Job, JobSpec, JobStatus};
+use quorate_model::{Invalid, Job, JobSpec, JobStatus};
 use quorate_state::{
     Command, Rejection, State,
     pb::{Succession, SuccessionAction, SuccessionStep, stack_operation::Action},
@@ -52,9 +52,6 @@ fn is_removed(stack: &Stack, view: &State, orphan: &Job) -> bool {
 
 /// The successions that change. Unless it `keeps_serving`, a job gives way at once.
 pub(super) fn plan(stack: &Stack, view: &State, keeps_serving: bool) -> Vec<Succession> {
-    if !view.has(Feature::Successions) {
-        return Vec::new();
-    }
     let release = Release {
         namespace: &stack.namespace,
         stack: stack.name.as_str(),
@@ -124,11 +121,7 @@ impl Draft<'_> {
         step.audit = self.authorize("JobService/DeleteJob", request.encode_to_vec())?;
         let expected = self.expected_edit(name.as_str(), Some(job));
         if !retires {
-            self.run(
-                &mut step,
-                "purge",
-                Command::DeleteJob { namespace, name, purge: true, expect: Some(expected) },
-            )?;
+            self.run(&mut step, Command::DeleteJob { namespace, name, purge: true, expect: Some(expected) })?;
         } else if expected != job.edited {
             // This fails as a purge would: the caller has agreed to remove the job as it was.
             let purge = Command::DeleteJob { namespace, name, purge: true, expect: Some(expected) };
@@ -142,7 +135,7 @@ impl Draft<'_> {
         // The audit log gets the removal with the write that decides it.
         let removal = self.steps.iter().find(|one| one.change.name == record.job && !one.writes());
         step.audit = removal.and_then(|removal| removal.audit.clone());
-        self.run(&mut step, "succeed", Action::PlanSuccession(record.clone()).into())?;
+        self.run(&mut step, Action::PlanSuccession(record.clone()).into())?;
         Ok(step)
     }
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use quorate_model::{
-    Feature, Invalid, JobSpec, Name, job::SERVICE_LABEL, protection::inherit_backup, volume::contains,
+    Invalid, JobSpec, Name, job::SERVICE_LABEL, protection::inherit_backup, volume::contains,
 };
 use quorate_state::{
     State,
@@ -29,7 +29,7 @@ const COMMON_DIRECTORIES: [&str; 3] = ["/etc", "/tmp", "/var/log"];
 /// Whether the job writes a location whose record does not say so yet.
 pub(super) fn lacks_claim(state: &State, spec: &JobSpec, mounted: &Mounted) -> bool {
     let record = locations::find(state, spec.namespace.as_str(), &mounted.location);
-    state.has(Feature::ProtectedPaths) && mounted.is_written && record.is_none_or(|record| !record.written)
+    mounted.is_written && record.is_none_or(|record| !record.written)
 }
 
 /// What the nodes have said about one location.
@@ -168,7 +168,7 @@ impl<'a> Choice<'a> {
             }
             chosen
         };
-        let written = mounted.is_written && state.has(Feature::ProtectedPaths);
+        let written = mounted.is_written;
         Ok(Some(VolumeLocate {
             namespace: namespace.to_owned(),
             location: location.clone(),

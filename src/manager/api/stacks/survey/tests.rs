@@ -9,7 +9,7 @@ use quorate_state::{
 use super::*;
 
 fn cluster() -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     for number in 0..3 {
         let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
         facts.capabilities = capability::supported();

@@ -155,7 +155,6 @@ impl<'a> Site<'a> {
         };
         let name_of = |replica: Replica<'_>| {
             let old = replica.old.filter(|old| old.mounts.iter().any(is_taken_over))?;
-            // An older agent reports none.
             let hostname = Some(old.hostname.clone()).filter(|name| hostnames::is_valid(name))?;
             Some(ReplicaHostname { job: replica.spec.name.to_string(), slot: replica.slot.0, hostname })
         };

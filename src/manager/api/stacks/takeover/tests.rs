@@ -18,7 +18,7 @@ use super::{super::survey::Survey, plan::Site};
 const ANONYMOUS: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn cluster() -> Lab {
-    let mut lab = Lab::newest();
+    let mut lab = Lab::new();
     for number in 0..2 {
         let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
         facts.capabilities = capability::supported();

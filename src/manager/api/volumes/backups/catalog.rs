@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::Timestamp;
-use quorate_model::{Feature, Node, NodeStatus, options::BackupOptions};
+use quorate_model::{Node, NodeStatus, options::BackupOptions};
 use quorate_orchestrator::volumes::destination;
 use quorate_state::{
     State,
@@ -103,10 +103,8 @@ pub(crate) async fn list(
 ) -> Result<Listing, ApiError> {
     let Query { options, repository, any_tags, node, until } = query;
     let node = reader(view, group, &options.target, node)?;
-    // An older agent ignores `any_tags`, so a single tag is required instead.
-    let required = any_tags.iter().filter(|_| any_tags.len() == 1).cloned();
     let list = BackupList {
-        tags: [tags::ALL.to_owned()].into_iter().chain(required).collect(),
+        tags: vec![tags::ALL.to_owned()],
         any_tags: any_tags.clone(),
         until: until.map(timestamp),
     };
@@ -134,7 +132,7 @@ fn reader(view: &State, group: &Group<'_>, target: &str, wanted: &str) -> Result
     let can_read = |node: &&Node| {
         let has_storage = view.get::<NodeStorage>(node.name.as_str()).is_some();
         let is_wanted = wanted.is_empty() || node.name.as_str() == wanted;
-        is_wanted && has_storage && node.status == NodeStatus::Ready && node.facts.has(Feature::VolumeCopies)
+        is_wanted && has_storage && node.status == NodeStatus::Ready
     };
     let last = group.volumes.iter().find_map(|record| record.backup.as_ref()).map(|status| &status.location);
     let preference = |node: &&Node| {

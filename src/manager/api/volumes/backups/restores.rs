@@ -1,7 +1,7 @@
 //! Plans the restore of a backup: its volumes, and the node that gets them.
 
 use quorate_model::{
-    Feature, Node,
+    Node,
     protection::{self, is_directory},
 };
 use quorate_orchestrator::volumes::destination;
@@ -50,7 +50,7 @@ pub(crate) fn start(
     let groups = names.iter().map(|name| Group::containing(view, namespace, name));
     let group =
         groups.min_by_key(|group| (group.jobs.is_empty(), group.volumes.is_empty())).unwrap_or_default();
-    let start = RestoreStart { volumes, limit_rate, ..reading(view, namespace, listing, backup) };
+    let start = RestoreStart { volumes, limit_rate, ..reading(namespace, listing, backup) };
     with_node(view, start, &group, listing, wanted_node)
 }
 
@@ -66,18 +66,17 @@ pub(super) fn start_as_new(
 ) -> Result<RestoreStart, ApiError> {
     require_path_permission(namespace, saved)?;
     let volumes = vec![RestoredVolume { name: new_name.to_owned(), ..as_plain(saved) }];
-    let start =
-        RestoreStart { volumes, limit_rate, only_new: true, ..reading(view, namespace, listing, backup) };
+    let start = RestoreStart { volumes, limit_rate, only_new: true, ..reading(namespace, listing, backup) };
     with_node(view, start, &Group::default(), listing, wanted_node)
 }
 
-fn reading(view: &State, namespace: &str, listing: &Listing, backup: &Backup) -> RestoreStart {
+fn reading(namespace: &str, listing: &Listing, backup: &Backup) -> RestoreStart {
     let source = BackupSource { cluster: backup.cluster.clone(), backup_time: Some(timestamp(backup.time)) };
     RestoreStart {
         namespace: namespace.to_owned(),
         backup_id: backup.id.clone(),
         repository: Some(protection::repository(&listing.options)),
-        source: view.has(Feature::StackBackups).then_some(source),
+        source: Some(source),
         ..RestoreStart::default()
     }
 }
@@ -93,12 +92,12 @@ fn as_plain(saved: &Saved) -> RestoredVolume {
 
 fn in_place(view: &State, namespace: &str, saved: &Saved) -> Result<RestoredVolume, ApiError> {
     require_path_permission(namespace, saved)?;
-    let hostnames = if view.has(Feature::ReplicaHostnames) { saved.hostnames.clone() } else { Vec::new() };
-    let volume = RestoredVolume { stack: saved.stack.clone(), hostnames, ..as_plain(saved) };
+    let volume =
+        RestoredVolume { stack: saved.stack.clone(), hostnames: saved.hostnames.clone(), ..as_plain(saved) };
     if view.volume(namespace, &saved.name).is_some() {
         return Ok(volume);
     }
-    let is_described = view.has(Feature::StackBackups) && saved.is_of_image == saved.image.is_some();
+    let is_described = saved.is_of_image == saved.image.is_some();
     if !is_described && (saved.is_of_image || !saved.location.is_empty()) {
         let text = format!(
             "volume {} belongs to an image or a path: deploy its job first, and then restore",

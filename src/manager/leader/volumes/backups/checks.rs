@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use quorate_model::{Feature, options::BackupOptions};
+use quorate_model::options::BackupOptions;
 use quorate_orchestrator::volumes::{backups::checks, first_name};
 use quorate_state::{
     State,
@@ -33,8 +33,7 @@ pub(super) fn plan(
     options: &BackupOptions,
 ) {
     let node = group.node().and_then(|name| volume::node(view, name));
-    let node = node
-        .filter(|node| node.facts.has(Feature::StackBackups) && volume::is_ready(view, node.name.as_str()));
+    let node = node.filter(|node| volume::is_ready(view, node.name.as_str()));
     let due = checks::due(view, namespace, group, options, duty.moment().now);
     let Some((node, settings_hash)) = node.zip(due) else { return };
     // A first backup may be creating the repository.

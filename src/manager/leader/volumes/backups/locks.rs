@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::Timestamp;
-use quorate_model::{Feature, Node, NodeStatus, options::BackupOptions};
+use quorate_model::{Node, NodeStatus, options::BackupOptions};
 use quorate_state::State;
 use quorate_wire::{
     agent::{BackupUnlock, CopyResult, backup_order::Action},
@@ -64,11 +64,7 @@ pub(in crate::leader::volumes) async fn unlock_on(
     hosts: &[String],
     repository: (&str, &BackupOptions),
 ) {
-    let is_asked = |node: &&Node| {
-        hosts.contains(&node.facts.hostname)
-            && node.status == NodeStatus::Ready
-            && node.facts.has(Feature::StackBackups)
-    };
+    let is_asked = |node: &&Node| hosts.contains(&node.facts.hostname) && node.status == NodeStatus::Ready;
     let nodes: Vec<String> =
         duty.view().nodes().map(AsRef::as_ref).filter(is_asked).map(|node| node.name.to_string()).collect();
     for node in nodes {

@@ -1,6 +1,5 @@
 //! `JobFileService`: pasted Compose files and exported jobs.
 
-use quorate_compose::{Cluster, Form, Options};
 use quorate_wire::status::Reason;
 use serde_json::{Value, json};
 
@@ -35,9 +34,12 @@ async fn a_pasted_file_is_planned_only_in_the_callers_namespaces() {
 async fn a_pasted_file_leaves_the_jobs_of_the_last_release_as_they_are() {
     let cluster = SecureCluster::start(1).await;
     let api = Api::admin(&cluster, 0);
-    let project = quorate_compose::load_isolated("compose.yaml", SHOP, &Options::default()).unwrap();
-    let released = project.for_cluster(&Cluster { form: Form::Released, ..Cluster::default() }).unwrap();
-    api.ok("ApplyStack", json!({"spec": quorate_stack::stack_spec(&released)})).await;
+    let mut released = api.ok("PlanComposeFile", json!({"content": SHOP})).await["spec"].take();
+    let job = released["jobs"][0]["name"].as_str().unwrap().to_owned();
+    released["jobs"][0]["labels"]["release"] = json!("0.5.0");
+    released["fingerprints"][&job]["converter"] = json!("0.5.0");
+    released["fingerprints"][&job]["result"] = json!("another job");
+    api.ok("ApplyStack", json!({"spec": released})).await;
     assert_eq!(
         actions(&api.ok("PlanComposeFile", json!({"content": SHOP})).await),
         ["STACK_ACTION_UNCHANGED"]

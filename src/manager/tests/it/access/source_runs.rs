@@ -1,6 +1,5 @@
 //! The runs of a source, with the test in the place of the agent and the worker.
 
-use quorate_model::capability;
 use quorate_wire::{
     agent::{
         FoundCommit, SourceDeployment, SourceFault, SourceOrder, SourceOutcome, SourceReport,
@@ -32,9 +31,7 @@ struct Node {
 impl Node {
     async fn join(cluster: &SecureCluster, name: &'static str) -> Self {
         let port = cluster.agents(0, &cluster.agent(name).await);
-        let mut hello = hello(name, name);
-        hello.facts.as_mut().unwrap().capabilities.push(capability::SOURCES.to_owned());
-        let mut agent = Agent::connect(port.clone(), hello).await;
+        let mut agent = Agent::connect(port.clone(), hello(name, name)).await;
         agent.opened().await;
         Self { name, agent, port }
     }

@@ -15,7 +15,7 @@ fn staging(settings: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn variables_and_keys_are_never_returned_and_outlast_the_update_of_an_older_client() {
+async fn variables_and_keys_are_never_returned_and_outlast_an_update_without_them() {
     let cluster = SecureCluster::start(1).await;
     let api = Api::admin(&cluster, 0);
     let key = AgeKey::generate().unwrap();

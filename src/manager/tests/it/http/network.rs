@@ -36,7 +36,7 @@ async fn a_task_is_attached_discovered_and_withdrawn() {
     let mut stream = client.sync_network(ReceiverStream::new(outbound)).await.unwrap().into_inner();
     send(Sent::Announce(NetworkAnnouncement { address: "192.0.2.1".into(), ..Default::default() }));
     let task = agent.assigned(set.results_in, 1).await.1.remove(0);
-    assert_eq!(task.spec.unwrap().network.unwrap().address, "10.210.0.2");
+    assert_eq!(task.bindings.unwrap().network.unwrap().address, "10.210.0.2");
 
     let url = format!("http://{}/api/discovery/prometheus?port=http", addresses.api);
     let groups = http.send(Request::get(url).body(Full::default()).unwrap()).await.json();
@@ -51,7 +51,7 @@ async fn a_task_is_attached_discovered_and_withdrawn() {
             Received::Complete(complete) => map = complete,
             Received::Update(update) => map.apply(update),
             Received::Tls(_) => continue,
-            Received::Part(_) => panic!("the hello did not accept parts"),
+            Received::Part(_) => panic!("the map is small"),
             Received::Withdrawn(id) => break assert!(id == task.task_id && !map.endpoints[&id].ready),
         }
         send(Sent::Applied(NetworkApplied { revision: map.revision, draining: Vec::new() }));

@@ -7,7 +7,6 @@ use quorate_base::{
     tasks::{TaskGroup, TaskKind},
     time::Timestamp,
 };
-use quorate_model::Feature;
 use quorate_state::{
     Actor,
     pb::SourceRefusal,
@@ -67,9 +66,6 @@ impl Refusals {
 async fn report(core: Core, router: Router, refusal: Refusal, why: &'static str, unlogged: u64) {
     let Refusal { namespace, name } = &refusal;
     tracing::warn!(%namespace, source = %name, why, unlogged, "refused a webhook: check its secret on the Git server");
-    if !core.node.view().has(Feature::SelectiveDeploys) {
-        return;
-    }
     let local = |refusal| record(&core, refusal).boxed();
     if let Err(status) = router.write(Request::new(refusal), local, forward).await {
         tracing::debug!(error = status.message(), "cannot record a refused webhook");

@@ -171,7 +171,7 @@ proptest! {
         script in prop::collection::vec(prop::collection::vec((0..16_u8, 0..12_u8, 0..8_u8), 1..4), 1..40),
         newest in any::<bool>(),
     ) {
-        let mut state = if newest { lab::Lab::newest().state } else { State::new() };
+        let mut state = if newest { lab::Lab::new().state } else { State::new() };
         let begin = vec![node(0, "web"), node(1, "db"), service("web", 2, "web", 0), service("db", 2, "db", 0)];
         step(&mut state, begin);
         if newest {

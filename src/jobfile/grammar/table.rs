@@ -98,7 +98,7 @@ fn placement() -> Mapping {
             "pool",
             Type::List(Box::new(Type::Scalar)),
             "gpu",
-            "The node pools to run in, or `all`. Short for a constraint on `node.pool`. Needs cluster version 2.",
+            "The node pools to run in, or `all`. Short for a constraint on `node.pool`.",
         )
         .default("default")
         .known_as(&["node_pool", "pools"]),

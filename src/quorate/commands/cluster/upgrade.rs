@@ -1,5 +1,6 @@
 //! `cluster upgrade-plan`
 
+pub(super) mod floor;
 pub(super) mod observe;
 pub(super) mod plan;
 
@@ -19,7 +20,7 @@ use crate::cli::print::print;
 const EXAMPLES: &str = "\
 Examples:
   # Name the machine to upgrade next; exits with 12 while no step is safe
-  quorate cluster upgrade-plan --to 0.2.0";
+  quorate cluster upgrade-plan --to 0.6.0";
 
 /// How many of the later steps the text output names.
 const MAX_LISTED: usize = 10;
@@ -33,7 +34,7 @@ pub(crate) struct UpgradeArgs {
 }
 
 fn parse_version(text: &str) -> Result<Version, String> {
-    Version::parse(text.trim_start_matches('v')).map_err(|_| "expected a version such as 0.2.0".to_owned())
+    Version::parse(text.trim_start_matches('v')).map_err(|_| "expected a version such as 0.6.0".to_owned())
 }
 
 pub(super) async fn run(context: &Context, args: UpgradeArgs) -> Result<(), Failure> {
@@ -55,11 +56,15 @@ pub(super) async fn run(context: &Context, args: UpgradeArgs) -> Result<(), Fail
 
 /// The refusal to go on while `member` is unhealthy, if it is.
 pub(super) fn blocked_by(member: &Member) -> Option<Failure> {
-    let remove = if member.is_manager() { "cluster remove" } else { "node rm" };
     let failure = Failure::new(exit::QUORUM_AT_RISK, format!("no step is safe yet: {}", member.complaint()?))
         .hint("wait for it or repair it, then run this command again")
-        .hint(format!("quorate {remove} {}    if it is gone for good", member.name));
+        .hint(removal_hint(member));
     Some(failure)
+}
+
+fn removal_hint(member: &Member) -> String {
+    let remove = if member.is_manager() { "cluster remove" } else { "node rm" };
+    format!("quorate {remove} {}    if it is gone for good", member.name)
 }
 
 fn instructions(plan: &Plan, next: &Member) -> String {

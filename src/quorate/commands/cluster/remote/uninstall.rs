@@ -3,7 +3,6 @@
 use serde_json::Value;
 
 use super::machine::Machine;
-use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 
@@ -29,14 +28,7 @@ impl<'a> Remote<'a> {
     /// Runs `cluster uninstall` there with `flags`, and returns what it printed.
     pub(crate) async fn step(&self, flags: &[String], input: &str) -> Result<Value, Failure> {
         let words = ["cluster", "uninstall"].into_iter().chain(flags.iter().map(String::as_str));
-        let printed = self.0.quorate(&Vec::from_iter(words), input).await.map_err(|failure| {
-            let is_unexplained = !failure.is_remote && failure.exit == exit::ERROR;
-            if is_unexplained {
-                failure.hint("a machine with a release before 0.5.0 needs quorate cluster upgrade first")
-            } else {
-                failure
-            }
-        })?;
+        let printed = self.0.quorate(&Vec::from_iter(words), input).await?;
         serde_json::from_str(&printed).map_err(|error| self.0.unexpected(&error))
     }
 

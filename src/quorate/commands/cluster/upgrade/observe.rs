@@ -6,6 +6,7 @@ use quorate_wire::api::{
     Node, NodeStatus,
 };
 
+use super::floor;
 use super::plan::{Member, Role};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
@@ -23,6 +24,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// Fails if a member is below the version floor, so that no step is ever planned for such a cluster.
     pub(crate) async fn observe(context: &Context) -> Result<Self, Failure> {
         // This linearizable read fails without a quorum, and gives the revision that every manager should have reached.
         let listed = context.client.list_managers(ListManagersRequest::default()).await?;
@@ -45,7 +47,8 @@ impl Cluster {
             name: node.name.clone(),
             version: node.agent_version.clone(),
         });
-        let members = managers.chain(agents).collect();
+        let members: Vec<Member> = managers.chain(agents).collect();
+        floor::check(&members)?;
         Ok(Self { id: meta.cluster_id, members, nodes, responses })
     }
 
@@ -56,11 +59,6 @@ impl Cluster {
     /// The cluster version.
     pub(crate) fn version(&self) -> u32 {
         self.statuses().map(|status| status.cluster_version).max().unwrap_or(0)
-    }
-
-    /// Whether it has secrets, certificates and health checks, which came with cluster version 2.
-    pub(crate) fn is_past_first_version(&self) -> bool {
-        self.version() > 1
     }
 
     pub(crate) fn managers(&self) -> impl Iterator<Item = &Member> {

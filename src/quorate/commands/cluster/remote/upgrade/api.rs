@@ -1,10 +1,10 @@
-//! What an upgrade asks of the managers, which may still run any earlier release.
+//! What an upgrade asks of the managers.
 
 use std::collections::BTreeSet;
 
 use quorate_client::Options;
 use quorate_wire::api::{
-    GetKeyringRequest, ListCertificatesRequest, ListTasksRequest, Task, TaskState, UnlockKeyringRequest,
+    GetKeyringRequest, ListCertificatesRequest, ListTasksRequest, Task, UnlockKeyringRequest,
 };
 
 use super::health::ReadyTask;
@@ -18,7 +18,7 @@ use crate::commands::cluster::upgrade::observe::Cluster;
 /// Counts a locked manager as unhealthy, because restarting the others would lose the last copy of the data key.
 pub(super) async fn observe(context: &Context) -> Result<Cluster, Failure> {
     let mut cluster = Box::pin(Cluster::observe(context)).await?;
-    if !has_autolock(context, &cluster).await? {
+    if !has_autolock(context).await? {
         return Ok(cluster);
     }
     let (_, saved) = connection::resolve(&context.global)?;
@@ -35,9 +35,8 @@ pub(super) async fn observe(context: &Context) -> Result<Cluster, Failure> {
     Ok(cluster)
 }
 
-pub(super) async fn has_autolock(context: &Context, cluster: &Cluster) -> Result<bool, Failure> {
-    Ok(cluster.is_past_first_version()
-        && context.client.get_keyring(GetKeyringRequest::default()).await?.autolock)
+pub(super) async fn has_autolock(context: &Context) -> Result<bool, Failure> {
+    Ok(context.client.get_keyring(GetKeyringRequest::default()).await?.autolock)
 }
 
 /// Fails if the key is wrong, even if the manager is not locked.
@@ -55,7 +54,6 @@ pub(super) async fn keys(context: &Context) -> Result<Vec<String>, Failure> {
 /// The tasks of the service's node, and any that may have replaced the `earlier` ones.
 pub(super) async fn tasks(
     context: &Context,
-    cluster: &Cluster,
     service: &Service,
     earlier: &[ReadyTask],
 ) -> Result<Vec<Task>, Failure> {
@@ -69,9 +67,6 @@ pub(super) async fn tasks(
             Err(failure) if failure.exit == exit::NOT_FOUND => {}
             listed => tasks.extend(listed?.tasks),
         }
-    }
-    if !cluster.is_past_first_version() {
-        tasks.iter_mut().for_each(|task| task.ready = task.state() == TaskState::Running);
     }
     Ok(tasks)
 }

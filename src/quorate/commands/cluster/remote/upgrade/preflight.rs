@@ -6,7 +6,9 @@ use super::survey::{Service, Survey};
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::cluster::remote::package::{self, Kind, Package};
+use crate::commands::cluster::upgrade::floor;
 use crate::commands::cluster::upgrade::observe::Cluster;
+use crate::commands::cluster::upgrade::plan::Member;
 
 const MIB: u64 = 1024 * 1024;
 /// What must stay free for the manager's log and the tasks.
@@ -86,6 +88,7 @@ pub(super) fn check_machines(
                 .hint("check --ssh, and the context: quorate context ls"));
         }
     }
+    check_executables(surveys, cluster)?;
     check_direction(surveys, cluster, target)?;
     let mut unlisted = Vec::new();
     for member in &cluster.members {
@@ -119,6 +122,15 @@ fn belongs(survey: &Survey, service: &Service, cluster: &Cluster, keys: &[String
         (None, None) => cluster.node(service.name()).is_some_and(|node| node.hostname == survey.hostname),
     };
     has_proof && cluster.members.iter().any(|member| service.runs(member))
+}
+
+/// The cluster knows only what its members last reported. The installed file is what a reboot would start.
+fn check_executables(surveys: &[&Survey], cluster: &Cluster) -> Result<(), Failure> {
+    let has_old_executable = |member: &&Member| {
+        let services = surveys.iter().filter_map(|survey| survey.service_of(member));
+        services.flat_map(|service| service.running.iter().chain(&service.installed)).any(floor::is_below)
+    };
+    floor::refuse(&Vec::from_iter(cluster.members.iter().filter(has_old_executable)))
 }
 
 fn check_direction(surveys: &[&Survey], cluster: &Cluster, target: &Version) -> Result<(), Failure> {

@@ -42,17 +42,6 @@ Repair that one first (quorate cluster status), or add --force if it is $name it
     fi
 }
 
-# Before 0.4.0 the agent alone enforces the leases of singleInstance tasks. It would renew neither those of the watchdogs,
-# which end with their files, nor those in the kernel.
-withdraw_leases() {
-    "$executable" --version | grep -q '^quorate 0\.[123]\.' || return 0
-    [ -d /run/quorate-fencing ] || return 0
-    rm -rf /run/quorate-fencing
-    # The new network daemon may be loading the table at this moment.
-    sleep 1
-    nft delete table ip quorate_fencing 2>/dev/null || true
-}
-
 exec 9>/run/quorate-setup.lock
 flock -n 9 || { echo "waiting for a step of the upgrade to end" && flock 9; }
 
@@ -65,12 +54,10 @@ case $option in
             pid=$(systemctl show --property MainPID --value "$unit")
             cmp -s "/proc/$pid/exe" "$executable" || systemctl restart "$unit"
         done
-        withdraw_leases
         ;;
     --for-restore)
         for unit in $units; do systemctl stop "$unit"; done
         put_back
-        withdraw_leases
         for directory in $manager_dirs; do
             [ -f "$directory/header" ] || continue
             aside=$(mktemp -d "$directory.upgraded.XXXX")

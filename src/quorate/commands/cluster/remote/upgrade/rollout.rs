@@ -149,7 +149,7 @@ impl<'a> Rollout<'a> {
             return api::unlock(self.context, key).await;
         }
         let restarts_only_manager = cluster.managers().count() == 1 && order::causes_outage(steps, cluster);
-        if restarts_only_manager && api::has_autolock(self.context, cluster).await? {
+        if restarts_only_manager && api::has_autolock(self.context).await? {
             return Err(Failure::new(exit::USAGE, "autolock is on, so the only manager will restart locked")
                 .hint("add --unlock-key-file FILE, with the key from quorate cluster unlock-key"));
         }
@@ -235,7 +235,7 @@ impl<'a> Rollout<'a> {
         for service in &host.survey.services {
             if service.baseline.is_none() && !service.has_reached(&self.target) {
                 let passed = host.passed_checks(service).await?;
-                let tasks = api::tasks(self.context, cluster, service, &[]).await?;
+                let tasks = api::tasks(self.context, service, &[]).await?;
                 host.record(service, Baseline::new(service, cluster, &tasks, passed)).await?;
             }
         }
@@ -252,7 +252,7 @@ impl<'a> Rollout<'a> {
         if !steps.first().is_some_and(|next| next.host == step.host && next.service.unit == service.unit) {
             return Ok(None);
         }
-        let tasks = api::tasks(self.context, &cluster, service, &[]).await?;
+        let tasks = api::tasks(self.context, service, &[]).await?;
         // After a failed upgrade, a corrected version must restore the health from before that one.
         let baseline =
             service.baseline.clone().unwrap_or_else(|| Baseline::new(service, &cluster, &tasks, passed));

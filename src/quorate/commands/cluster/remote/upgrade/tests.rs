@@ -134,6 +134,19 @@ fn a_namesake_from_another_cluster_and_a_downgrade_are_refused() {
 }
 
 #[test]
+fn an_executable_from_before_the_floor_is_refused() {
+    let old = || Some(Version::new(0, 4, 0));
+    for (survey, who) in [
+        (changed("a1", |service| service.running = old()), "agent a1"),
+        (changed("a1", |service| service.installed = old()), "agent a1"),
+        (changed("m1+", |service| service.installed = old()), "manager m1"),
+    ] {
+        let failure = preflight::check_machines(&[&survey], &cluster("m1+ a1"), &[], &TARGET).unwrap_err();
+        assert!(failure.message().starts_with(&format!("{who} runs a release before 0.5.0")), "{failure:?}");
+    }
+}
+
+#[test]
 fn a_machine_needs_a_replaceable_executable_and_room() {
     let kind = |path: &str| {
         preflight::installed_kind(&changed("m1", |service| service.executable = path.into())).ok()

@@ -104,7 +104,7 @@ impl Verification<'_> {
         if let Some(key) = self.unlock_key.filter(|_| may_be_locked) {
             api::unlock(self.context, key).await?;
         }
-        let tasks = api::tasks(self.context, &cluster, self.service, &self.baseline.tasks).await?;
+        let tasks = api::tasks(self.context, self.service, &self.baseline.tasks).await?;
         Ok(Findings {
             problems: self.baseline.problems(self.service, &cluster, &tasks, self.target),
             restarted_tasks: self.baseline.tasks_that_are(Fate::Restarted, &tasks),

@@ -73,6 +73,6 @@ async fn a_cluster_at_the_floor_is_checked_once() {
     let client = client(&[&fake.address], options());
     client.get_job(GetJobRequest::default()).await.unwrap();
     client.apply_job(apply()).await.unwrap();
-    client.clone().apply_job(apply()).await.unwrap();
+    client.apply_job(apply()).await.unwrap();
     assert_eq!(fake.version_checks(), 1);
 }

@@ -164,6 +164,11 @@ impl Failure {
         self
     }
 
+    pub(crate) fn without_hints(mut self) -> Self {
+        self.report.hints.clear();
+        self
+    }
+
     /// Converts an error returned by a manager.
     pub(crate) fn of_api(error: &ApiError) -> Self {
         let metadata = |key: &str| error.metadata.get(key).map(String::as_str);
@@ -257,11 +262,6 @@ impl Failure {
         self.report.code.as_ref().is_some_and(|(_, reason)| reason == FOREIGN)
     }
 
-    pub(crate) fn without_hints(mut self) -> Self {
-        self.report.hints.clear();
-        self
-    }
-
     pub(crate) fn rename_files(mut self, rename: impl Fn(&str) -> String) -> Self {
         for problem in &mut self.report.problems {
             problem.file = rename(&problem.file);
@@ -330,10 +330,6 @@ impl From<ClientError> for Failure {
             ClientError::Foreign { code, .. } => {
                 let mut failure = Self::new(exit::ERROR, error.to_string());
                 failure.report.code = Some((code_name(*code), FOREIGN.to_owned()));
-                if *code == tonic::Code::Unimplemented {
-                    failure = failure
-                        .hint("if this is a manager's API address, upgrade the managers to use this command");
-                }
                 failure
             }
             ClientError::Unreachable { .. } => {

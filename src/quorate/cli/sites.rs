@@ -4,7 +4,7 @@ use quorate_wire::api::{GatewayRoute, GetGatewayRequest, GetGatewayResponse, Sta
 
 use super::context::Context;
 
-/// The routes that have conditions. Empty if the manager is too old to say, or the caller may not ask.
+/// The routes that have conditions. Empty if the caller may not ask.
 pub(crate) async fn with_conditions(context: &Context, namespace: String) -> GetGatewayResponse {
     let request =
         GetGatewayRequest { namespace, read: context.read(), include_routes: true, only_conditions: true };

@@ -1,18 +1,18 @@
-//! Reads the status of stacks, also from managers that do not derive one.
+//! Reads the status of stacks.
 
 use std::collections::BTreeMap;
 
 use quorate_wire::api::verdict::{self, words};
-use quorate_wire::api::{GetStackRequest, Job, ListJobsRequest, ListStacksRequest, StackStatus};
+use quorate_wire::api::{GetStackRequest, Job, ListStacksRequest, StackStatus};
 use quorate_wire::status::Reason;
 
 use super::context::Context;
 use super::failure::Failure;
 use super::pages;
-use super::wait::{has_reason, is_from_older_manager};
+use super::wait::has_reason;
 use crate::render::stack::{is_one_off, stack_name};
 
-/// `None` if the stack does not exist, or the manager is too old.
+/// `None` if the stack does not exist.
 pub(crate) async fn get(
     context: &Context,
     namespace: &str,
@@ -25,28 +25,19 @@ pub(crate) async fn get(
         ..GetStackRequest::default()
     };
     match context.client.get_stack(request).await {
-        Err(error) if is_from_older_manager(&error) || has_reason(&error, Reason::ResourceNotFound) => {
-            Ok(None)
-        }
+        Err(error) if has_reason(&error, Reason::ResourceNotFound) => Ok(None),
         response => Ok(response?.stack),
     }
 }
 
-/// The stacks of the namespaces that a listing of jobs covers.
-pub(crate) async fn list(context: &Context, jobs: ListJobsRequest) -> Result<Vec<StackStatus>, Failure> {
+/// The stacks of the listed namespaces.
+pub(crate) async fn list(context: &Context) -> Result<Vec<StackStatus>, Failure> {
     let request = ListStacksRequest {
-        namespace: jobs.namespace.clone(),
+        namespace: context.listed_namespace(),
         read: context.read(),
         ..ListStacksRequest::default()
     };
-    match context.client.list_stacks(request.clone()).await {
-        Ok(first) if first.next_page_token.is_empty() => Ok(first.stacks),
-        Ok(_) => Ok(pages::stacks(context, request).await?.stacks),
-        Err(error) if is_from_older_manager(&error) => {
-            Ok(of_jobs(context, &pages::jobs(context, jobs).await?.jobs))
-        }
-        Err(error) => Err(error.into()),
-    }
+    Ok(pages::stacks(context, request).await?.stacks)
 }
 
 /// What jobs alone show of their stacks: the services, but neither health nor conditions.

@@ -8,7 +8,6 @@ use super::exit;
 use super::failure::Failure;
 use super::list::ListArgs;
 use super::print::print;
-use super::wait::is_from_older_manager;
 use crate::render::survival::{self, Scope};
 
 /// Prints the report, and fails unless its services survive.
@@ -47,11 +46,6 @@ fn judge(report: &SurvivalReport, is_strict: bool) -> Result<(), Failure> {
 
 /// The error for a check that has given no report.
 pub(crate) fn unchecked(error: ClientError) -> Failure {
-    if is_from_older_manager(&error) {
-        return Failure::new(exit::ERROR, "the check needs managers of release 0.4.0 or later")
-            .hint("upgrade every manager; quorate raft status shows their versions")
-            .hint("quorate plan --without-node NODE    until then, check capacity and quorum");
-    }
     let failure = Failure::from(error);
     if failure.exit != exit::UNAVAILABLE {
         return failure;
@@ -83,9 +77,6 @@ mod tests {
 
     #[test]
     fn a_missing_report_is_not_mistaken_for_a_gap() {
-        let code = tonic::Code::Unimplemented;
-        let older = unchecked(ClientError::Foreign { endpoint: "m1".into(), code, message: String::new() });
-        assert!(older.exit == 1 && older.message().contains("0.4.0"));
         assert_eq!(unchecked(ClientError::Unreachable { tries: Vec::new() }).exit, 9);
     }
 }

@@ -91,8 +91,7 @@ enum Seen {
 #[derive(PartialEq)]
 struct Judged {
     observed: Observation,
-    /// `None` from an older manager.
-    status: Option<StackServiceStatus>,
+    status: StackServiceStatus,
 }
 
 /// Runs `work` until Ctrl-C. A single listener covers all of it, so no signal is lost between await points.
@@ -226,7 +225,7 @@ fn show(
     (Judged { observed, status }, pulls): (&Judged, &Pulls),
 ) -> Result<Step, Failure> {
     let now = context.clock.monotonic();
-    let verdict = judge.judge(observed, status.as_ref(), now);
+    let verdict = judge.judge(observed, status, now);
     let verifying = verdict == Verdict::Verifying;
     let delay = display
         .show(context, &pulls.within(observed), verifying, now.since(waiting.start))
@@ -277,8 +276,7 @@ async fn poll(
         Ok(response) if response.meta.as_ref().is_none_or(|meta| meta.applied_revision < min) => {
             return Ok(Seen::Nothing);
         }
-        Ok(response) => Some(response),
-        Err(error) if is_from_older_manager(&error) => None,
+        Ok(response) => response,
         Err(ClientError::Deadline { .. } | ClientError::Unreachable { .. }) => return Ok(Seen::Nothing),
         Err(error) => return Err(error.into()),
     };
@@ -325,8 +323,8 @@ async fn poll(
     if *since_revision == 0 {
         *since_revision = meta.applied_revision;
     }
-    let status = verdict.map(|response| response.status.unwrap_or_default());
-    let has_changed_since = status.as_ref().is_some_and(|status| status.version != observed.job.version);
+    let status = verdict.status.unwrap_or_default();
+    let has_changed_since = status.version != observed.job.version;
     Ok(if has_changed_since {
         Seen::Nothing
     } else {
@@ -352,12 +350,6 @@ pub(crate) fn is_interruption(failure: &Failure) -> bool {
 
 pub(crate) fn has_reason(error: &ClientError, reason: Reason) -> bool {
     matches!(error, ClientError::Api { error, .. } if error.reason == reason)
-}
-
-/// Whether the manager is too old to know the method.
-pub(crate) fn is_from_older_manager(error: &ClientError) -> bool {
-    has_reason(error, Reason::Unsupported)
-        || matches!(error, ClientError::Foreign { code: tonic::Code::Unimplemented, .. })
 }
 
 #[cfg(test)]

@@ -25,7 +25,6 @@ mod list;
 mod logs;
 mod news;
 mod no_meaning;
-mod older;
 #[cfg(test)]
 mod parity;
 pub(super) mod plan;
@@ -36,7 +35,6 @@ mod progress;
 pub(super) mod project;
 mod pull;
 mod pulled;
-mod released;
 #[cfg(feature = "server")]
 mod removed_files;
 mod restore;

@@ -3,7 +3,6 @@
 use clap::{Args, ValueEnum};
 use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{ListManagersRequest, ObjectKind, WatchRequest};
-use quorate_wire::status::Reason;
 
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
@@ -64,7 +63,7 @@ pub(crate) enum Kind {
 
 /// Prints changes.
 pub(super) async fn run(context: &Context, args: EventsArgs) -> Result<(), Failure> {
-    // As in the API, programs get the kinds that were added after the first release only if they ask for them.
+    // As in the API, programs get deployments, volumes, networks and services only if they ask for them.
     let all = args.kinds.is_empty() && !context.json() && !context.names_only();
     let kinds = if all { Kind::value_variants() } else { &args.kinds };
     let kinds = kinds.iter().map(|kind| match kind {
@@ -97,13 +96,7 @@ pub(super) async fn run(context: &Context, args: EventsArgs) -> Result<(), Failu
         (false, None | Some(0)) => Some(0),
         (false, Some(_)) => Some(current_revision(context).await?),
     };
-    match watch::follow(context, request.clone(), end, |_| Ok(true)).await {
-        // An older manager refuses the kinds that it does not know.
-        Err(failure) if all && failure.exit == Reason::ArgumentInvalid.exit_code() => {
-            watch::follow(context, WatchRequest { kinds: Vec::new(), ..request }, end, |_| Ok(true)).await
-        }
-        end => end,
-    }
+    watch::follow(context, request, end, |_| Ok(true)).await
 }
 
 /// The newest revision.

@@ -113,12 +113,7 @@ pub(super) async fn run(context: &Context, command: GatewayCommand) -> Result<()
 async fn list_routes(context: &Context) -> Result<(), Failure> {
     let request = GetGatewayRequest { include_routes: true, ..request(context) };
     let found = context.client.get_gateway(request).await?;
-    let Some(total) = found.total_routes else {
-        return Err(Failure::new(
-            exit::ERROR,
-            "the manager is too old to list routes: use quorate service ls",
-        ));
-    };
+    let total = found.total_routes.unwrap_or_default();
     let printer = &context.printer;
     let gateway = context.gateway_ports().await;
     let table = || {

@@ -6,12 +6,11 @@ mod follow;
 mod ssh;
 
 use clap::{Args, Subcommand};
-use quorate_model::capability::SOURCE_INPUTS;
 use quorate_pki::Security;
 use quorate_wire::api::{
     CreateSourceRequest, DeleteSourceRequest, GetSourceRequest, ListSourcesRequest, PauseSourceRequest,
-    PlanStackRequest, ResumeSourceRequest, Source, SourceOptions, SourceSettings, SourceState, StackSpec,
-    SyncSourceRequest, UpdateSourceRequest,
+    ResumeSourceRequest, Source, SourceOptions, SourceSettings, SourceState, SyncSourceRequest,
+    UpdateSourceRequest,
 };
 
 use self::approve::ApproveArgs;
@@ -173,18 +172,6 @@ fn webhook_url(context: &Context, source: &Source) -> String {
     format!("{scheme}://{}{}", address.trim_end_matches('/'), source.webhook_path)
 }
 
-/// A manager of an earlier release would ignore the fields that it does not know, and deploy without them.
-async fn require_upgrade(context: &Context, namespace: &str, name: &str) -> Result<(), Failure> {
-    let spec = StackSpec { namespace: namespace.to_owned(), name: name.to_owned(), ..StackSpec::default() };
-    let plan = context.client.plan_stack(PlanStackRequest { spec: Some(spec), ..Default::default() }).await?;
-    if plan.capabilities.iter().any(|capability| capability == SOURCE_INPUTS) {
-        return Ok(());
-    }
-    let message = "variables, env files, age keys and sharing need cluster version 5; nothing was changed";
-    Err(Failure::new(exit::ERROR, message)
-        .hint("upgrade every manager; quorate raft status shows their versions"))
-}
-
 async fn add(context: &Context, args: &AddArgs) -> Result<(), Failure> {
     let JobKey { namespace, name } = args.followed.target.key(context)?;
     // The response has the webhook secret.
@@ -201,9 +188,6 @@ async fn add(context: &Context, args: &AddArgs) -> Result<(), Failure> {
         variables: args.inputs.variables(context)?,
         age_key: args.inputs.age_key(context)?.unwrap_or_default(),
     };
-    if request.options.is_some() || !request.variables.is_empty() || !request.age_key.is_empty() {
-        require_upgrade(context, &request.namespace, &request.name).await?;
-    }
     let response = context.client.create_source(request).await?;
     let source = response.source.clone().unwrap_or_default();
     let name = render::name(&source);
@@ -237,10 +221,6 @@ async fn update(context: &Context, args: &UpdateArgs) -> Result<(), Failure> {
         return Err(Failure::new(exit::NOT_FOUND, message));
     }
     let options = args.inputs.options(current.options.unwrap_or_default());
-    // Only a cluster of version 5 has etags.
-    if current.etag.is_empty() && (has_values || options.is_some()) {
-        require_upgrade(context, &key.namespace, &key.name).await?;
-    }
     let mut stored = current.settings.unwrap_or_default();
     stored.url = args.url.clone().unwrap_or(stored.url);
     let name = full_name(&key);

@@ -119,7 +119,7 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
         }
         if response.jobs.iter().any(|job| !stack_name(job).is_empty()) {
             let style = context.printer.layout(&args).style;
-            let all = stacks::list(context, job::ls::request(context, &args)).await?;
+            let all = stacks::list(context).await?;
             for stack in all.iter().filter(|stack| status::is_unhealthy(stack)) {
                 print(&format!("warning: {}: {}", status::headline(stack, style), status::worst(stack)))?;
             }
@@ -131,7 +131,7 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
     job::ls::show(context, &mut response, &args)
 }
 
-/// Prints nothing if the caller may not list sources, or the managers are too old to have any.
+/// Prints nothing if the caller may not list sources.
 async fn warn_of_sources(context: &Context) -> Result<(), Failure> {
     let request = ListSourcesRequest { namespace: context.listed_namespace(), read: context.read() };
     let sources = context.client.list_sources(request).await.unwrap_or_default().sources;

@@ -20,7 +20,7 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// `None` if the leader lacks the upload, or is of an earlier release.
+    /// `None` if the leader lacks the upload.
     pub(crate) async fn fetch(
         client: &Client,
         namespace: &str,

@@ -42,7 +42,7 @@ fn used(row: &Row) -> Cell {
     if row.used > 0 && row.used >= row.limit { cell.tint(Tint::Warn) } else { cell }
 }
 
-/// The rows of one cap. A manager of an older release sends no caps.
+/// The rows of one cap.
 fn rows(cap: Cap, namespaces: &[NamespaceCaps], shown: Shown<'_>) -> Vec<Row> {
     let all = namespaces.iter().filter_map(|one| {
         let limit = *one.caps.get(cap.name())?;

@@ -56,8 +56,6 @@ fn state(one: &GatewayRoute) -> &'static str {
         ConditionSeverity::Down => "down",
         ConditionSeverity::Degraded => "degraded",
         ConditionSeverity::Pending => "pending",
-        // An older manager reports no severity.
-        _ if !one.problem.is_empty() => "failing",
         ConditionSeverity::Warning | ConditionSeverity::Unspecified => "ok",
     }
 }

@@ -161,7 +161,7 @@ pub(crate) fn is_restarting(task: &Task) -> bool {
     task.state() == TaskState::Running && task.running_since.is_none()
 }
 
-/// Whether the task runs and passes its checks. Older managers do not set [`Task::ready`].
+/// Whether the task runs and passes its checks. Unlike [`Task::ready`], it ignores pauses and the state of the node.
 pub(crate) fn is_ready(task: &Task) -> bool {
     task.state() == TaskState::Running
         && !is_restarting(task)

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_base::{Mono, Timestamp};
-use quorate_wire::api::verdict::{self, reason};
+use quorate_base::Mono;
+use quorate_wire::api::verdict::reason;
 use quorate_wire::api::{
     DeploymentStatus, JobStatus, ServiceVerdict, StackServiceStatus, TaskCounts, TaskState,
 };
-use quorate_wire::common::timestamp;
 
 use super::Goal;
 use crate::render::job::completions;
@@ -74,33 +73,28 @@ pub(crate) struct Judge {
     last: Option<(Fingerprint, Mono)>,
     /// Whether the job was active when first observed.
     was_active: Option<bool>,
-    /// The revision of the job when it was first observed.
-    first_revision: Option<u64>,
     /// Whether a running deployment was observed. Its outcome then outweighs earlier crashes.
     saw_deployment: bool,
 }
 
 impl Judge {
     pub(crate) const fn new(goal: Goal) -> Self {
-        Self { goal, last: None, was_active: None, first_revision: None, saw_deployment: false }
+        Self { goal, last: None, was_active: None, saw_deployment: false }
     }
 
     /// Evaluates an observation made at `now`, and the cluster's verdict on it. The first rule that applies decides.
     pub(crate) fn judge(
         &mut self,
         observed: &Observation,
-        status: Option<&StackServiceStatus>,
+        status: &StackServiceStatus,
         now: Mono,
     ) -> Verdict {
         let job = &observed.job;
         let is_active = job.status() == JobStatus::Active;
         let unchanged_for = self.track_changes(observed, now);
         let was_active = *self.was_active.get_or_insert(is_active);
-        let first_revision = *self.first_revision.get_or_insert(job.revision);
         self.saw_deployment |=
             observed.deployment().is_some_and(|one| one.status() == DeploymentStatus::Running);
-        let status =
-            &status.cloned().unwrap_or_else(|| derive_status(observed, first_revision, unchanged_for));
 
         // A purge is over only when the job can no longer be observed.
         if self.goal == Goal::Purged {
@@ -169,17 +163,6 @@ impl Judge {
     }
 }
 
-/// The cluster's rules, for a manager that does not apply them. The nodes' clocks may differ from this one, so the tasks
-/// count as up for as long as they were seen so.
-fn derive_status(observed: &Observation, since_revision: u64, unchanged_for: Duration) -> StackServiceStatus {
-    let mut tasks = observed.tasks.clone();
-    for since in tasks.iter_mut().filter_map(|task| task.running_since.as_mut()) {
-        *since = timestamp(Timestamp::EPOCH);
-    }
-    let now = Timestamp::EPOCH.saturating_add(unchanged_for);
-    verdict::of_job((observed.job.clone(), tasks), since_revision, now).unwrap_or_default()
-}
-
 /// Decides whether waiting can still help a job that has not converged.
 fn judge_unconverged(
     observed: &Observation,
@@ -229,8 +212,9 @@ mod tests {
     use super::*;
     use crate::render::job::tests::service;
     use crate::render::task::tests::task;
-    use quorate_base::Clock;
-    use quorate_wire::api::{Job, PlacementFailure, Task};
+    use quorate_base::{Clock, Timestamp};
+    use quorate_wire::api::{Job, PlacementFailure, Task, verdict};
+    use quorate_wire::common::timestamp;
 
     fn observed(counts: TaskCounts, tasks: Vec<Task>) -> Observation {
         Observation { job: service("web", counts), tasks }
@@ -244,13 +228,25 @@ mod tests {
         vec![task(1, 0, TaskState::Running), task(2, 1, TaskState::Running)]
     }
 
+    /// The cluster's verdict, if the running tasks have been up for `millis`.
+    fn status_after(observed: &Observation, millis: u64) -> StackServiceStatus {
+        let mut tasks = observed.tasks.clone();
+        for since in tasks.iter_mut().filter_map(|task| task.running_since.as_mut()) {
+            *since = timestamp(Timestamp::EPOCH);
+        }
+        let now = Timestamp::from_millis(millis);
+        verdict::of_job((observed.job.clone(), tasks), observed.job.revision, now).unwrap_or_default()
+    }
+
     /// Evaluates observations, each at an offset in milliseconds.
     fn verdicts(seen: &[(u64, &Observation)]) -> Vec<Verdict> {
         let start = Clock::manual(Timestamp::EPOCH).monotonic();
         let mut judge = Judge::new(Goal::Settled);
         seen.iter()
             .map(|(millis, observed)| {
-                judge.judge(observed, None, start.saturating_add(Duration::from_millis(*millis)))
+                let (first_seen, _) = seen.iter().find(|(_, earlier)| earlier == observed).unwrap();
+                let status = status_after(observed, millis - first_seen);
+                judge.judge(observed, &status, start.saturating_add(Duration::from_millis(*millis)))
             })
             .collect()
     }
@@ -267,7 +263,7 @@ mod tests {
         ] {
             let status =
                 StackServiceStatus { verdict: verdict.into(), reason: reason.into(), ..Default::default() };
-            let found = Judge::new(Goal::Settled).judge(&observed(two(2), up()), Some(&status), now);
+            let found = Judge::new(Goal::Settled).judge(&observed(two(2), up()), &status, now);
             assert_eq!(found, expected, "{verdict:?} {reason}");
         }
     }

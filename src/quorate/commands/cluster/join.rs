@@ -5,8 +5,10 @@ use quorate_daemon::node::dir::NodeConfig;
 use quorate_daemon::node::kept_volumes::{self, JoinRisk};
 use quorate_daemon::node::preflight::Joining;
 use quorate_daemon::{Signals, files};
+use quorate_model::BelowFloor;
 use quorate_pki::{Certificate, Contact, JoinToken, PkiError, Role};
 use quorate_wire::ca::CheckJoinRequest;
+use quorate_wire::status::{ApiError, Reason};
 use serde_json::{Value, json};
 
 use super::local_setup::{Setup, interrupted};
@@ -15,7 +17,7 @@ use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
-use crate::cli::print::{Printer, confirm, print, say};
+use crate::cli::print::{Printer, confirm, print};
 
 pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
     let token = parse_token(&args.given_token()?.unwrap_or_default())?;
@@ -117,10 +119,10 @@ async fn enroll(
     let former = kept_volumes::former_identity(&config, token);
     let former = former.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
     let join = async {
-        match contact.check(CheckJoinRequest::default()).await.map_err(with_remedy)? {
-            Some(cluster) => Joining { config: &config, token, contact, cluster }.check().await?,
-            None => say("note: the manager's release is too old to check this machine's addresses"),
-        }
+        let checked = contact.check(CheckJoinRequest::default()).await.map_err(with_remedy)?;
+        let too_old =
+            || Failure::of_api(&ApiError::new(Reason::ClusterTooOld, BelowFloor::Cluster.to_string()));
+        Joining { config: &config, token, contact, cluster: checked.ok_or_else(too_old)? }.check().await?;
         quorate_pki::rejoin(&dir, name, token, addresses, former).await.map(drop).map_err(with_leader_remedy)
     };
     tokio::select! {

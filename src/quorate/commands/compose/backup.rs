@@ -7,7 +7,7 @@ use super::deployed::Stack;
 use super::general::ChangeArgs;
 use super::project::ProjectArgs;
 use super::restore::prepare_if_absent;
-use super::{older, transfers};
+use super::transfers;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
@@ -68,8 +68,7 @@ pub(super) async fn start(context: &Context, args: BackupArgs) -> Result<(), Fai
         validate_only: is_dry_run,
     };
     let call = async || context.client.backup_stack(request.clone()).await;
-    let started = Box::pin(transfers::between_backups(context, &stack.namespace, call)).await?;
-    let mut response = started.map_err(older::explain("compose backup"))?;
+    let mut response = Box::pin(transfers::between_backups(context, &stack.namespace, call)).await??;
     context.observe(response.meta.as_ref());
     if !is_dry_run && !args.start.detach {
         transfers::await_all(context, &mut response.transfers).await?;
@@ -97,8 +96,7 @@ pub(super) async fn list(context: &Context, args: BackupsArgs) -> Result<(), Fai
         spec: prepared.map(|prepared| prepared.spec),
         node: args.node.unwrap_or_default(),
     };
-    let listed = transfers::patient_client(context).list_stack_backups(request).await;
-    let all = listed.map_err(older::explain("compose backups"))?;
+    let all = transfers::patient_client(context).list_stack_backups(request).await?;
     let printer = &context.printer;
     let empty = format!("no backups of stack {stack}");
     let table = || printer.table_or(&empty, COLUMNS, &all.backups, &ListArgs::default());

@@ -101,9 +101,7 @@ impl Stack {
         let namespace = self.namespace.clone();
         let stack = self.name.clone();
         let request = ListJobsRequest { namespace, stack, read: context.read(), ..Default::default() };
-        let mut jobs = pages::jobs(context, request).await?.jobs;
-        // An older manager ignores the filter.
-        jobs.retain(|job| crate::render::stack::stack_name(job) == self.name);
+        let jobs = pages::jobs(context, request).await?.jobs;
         removal::select(jobs, services).map_err(|unknown| self.lacks(unknown))
     }
 

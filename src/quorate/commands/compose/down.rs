@@ -10,9 +10,9 @@ use serde_json::json;
 
 use super::deployed::Stack;
 use super::follow::{self, Follow};
+use super::no_meaning;
 use super::project::ProjectArgs;
 use super::shutdown::ShutdownArgs;
-use super::{no_meaning, older};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
@@ -92,17 +92,9 @@ pub(super) async fn remove(context: &Context, stack: &Stack, args: DownArgs) -> 
         volumes: args.volumes,
         directories: args.directories,
     };
-    let operation = match context.client.remove_stack(request.clone()).await {
-        Ok(response) => {
-            let follow = Follow { operation: response.operation, grace, ..Follow::default() };
-            follow::run(context, stack, follow).await?.operation.unwrap_or_default()
-        }
-        Err(error) if older::is_too_old(&error) => {
-            let removed = Box::pin(older::removal::remove(context, stack, request)).await;
-            removed.map_err(|failure| failure.hint("repeat quorate compose down to remove the rest"))?
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let response = context.client.remove_stack(request).await?;
+    let follow = Follow { operation: response.operation, grace, ..Follow::default() };
+    let operation = follow::run(context, stack, follow).await?.operation.unwrap_or_default();
     let checked = follow::check_operation(&operation);
     let outcome = match () {
         () if checked.is_err() => "partly removed",

@@ -20,12 +20,11 @@ use self::display::Progress;
 pub(super) use self::report::check_operation;
 pub(super) use self::step::Goal;
 use super::deployed::Stack;
-use super::older;
 use super::progress::{CANCEL_HINT, HINT, POLL};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
-use crate::cli::wait::{has_reason, is_from_older_manager};
+use crate::cli::wait::has_reason;
 
 /// How long a manager may hold a read until something changes. It is below the client's limit for one attempt.
 const LONG_POLL: Duration = Duration::from_secs(1);
@@ -218,10 +217,6 @@ impl Wait<'_> {
                 response.stack.unwrap_or_default()
             }
             Err(error) if has_reason(&error, Reason::ResourceNotFound) => StackStatus::default(),
-            Err(error) if is_from_older_manager(&error) => {
-                self.context.clock.sleep(POLL).await;
-                older::status(self.context, self.stack, self.follow.revision).await?
-            }
             Err(error) => return Err(error.into()),
         };
         let Follow { jobs, services, .. } = &self.follow;

@@ -4,7 +4,6 @@ use clap::Args;
 use quorate_wire::api::{GetStackRevisionRequest, ListStackRevisionsRequest};
 
 use super::deployed::Stack;
-use super::older;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
@@ -41,8 +40,7 @@ pub(super) async fn run(context: &Context, args: HistoryArgs) -> Result<(), Fail
     }
     let request =
         ListStackRevisionsRequest { namespace: stack.namespace, name: stack.name, read: context.read() };
-    let response =
-        context.client.list_stack_revisions(request).await.map_err(older::explain("compose history"))?;
+    let response = context.client.list_stack_revisions(request).await?;
     let rows = &response.revisions;
     let table = || context.printer.table_or("no revisions", REVISIONS, rows, &ListArgs::default());
     context.printer.list(&response, rows, |row| row.number.to_string(), table)
@@ -56,8 +54,7 @@ async fn show(context: &Context, stack: Stack, args: &HistoryArgs) -> Result<(),
         include_sources: args.sources,
         read: context.read(),
     };
-    let response =
-        context.client.get_stack_revision(request).await.map_err(older::explain("compose history"))?;
+    let response = context.client.get_stack_revision(request).await?;
     let found = response.revision.clone().unwrap_or_default();
     if context.json() || context.names_only() {
         return context.printer.object(&response, &found.number.to_string());

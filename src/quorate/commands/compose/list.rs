@@ -196,7 +196,7 @@ async fn show_services(
     let (ports, reported) =
         tokio::join!(stack.ports(context, &jobs), stacks::get(context, &stack.namespace, &stack.name));
     let reported = reported?.unwrap_or_default();
-    // The status has no runs of periodic jobs, and an older manager has no status.
+    // The status has no runs of periodic jobs.
     let derived = stacks::of_jobs(context, &jobs).pop().unwrap_or_default();
     let row = |Service { job, container, .. }: Service| {
         let mut known = reported.services.iter().chain(&derived.services);
@@ -232,7 +232,7 @@ async fn show_services(
 pub(super) async fn ls(context: &Context, args: LsArgs) -> Result<(), Failure> {
     no_meaning::ignore(&context.global, args.all, "--all", "stopped stacks are always listed");
     let list = ListArgs::default();
-    let mut rows = stacks::list(context, job::ls::request(context, &list)).await?;
+    let mut rows = stacks::list(context).await?;
     rows.retain(|row| args.filters.is_empty() || args.filters.iter().any(|name| name.is_match(&row.name)));
     if args.format == Some(ListFormat::Json) && !context.names_only() {
         return print(&json!(rows.iter().map(as_project).collect::<Vec<_>>()).to_string());

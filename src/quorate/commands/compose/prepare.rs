@@ -1,9 +1,9 @@
 //! Turns a loaded project into the request for one cluster, and has the cluster plan it.
 
-use quorate_compose::{Cluster, Diagnostic, Edition, Form, Project, Service, Upload};
+use quorate_compose::{Cluster, Diagnostic, Project, Service, Upload};
 use quorate_model::JobSpec;
 use quorate_model::stack::guests;
-use quorate_stack::{Selection, is_previous, is_released, one_shots_due};
+use quorate_stack::{Selection, one_shots_due};
 use quorate_wire::api::{self, PlanStackResponse, StackSpec};
 
 use super::data_directories::DataDirectories;
@@ -12,7 +12,7 @@ use super::follow::Goal;
 use super::project::{is_note, report_each, report_warnings};
 use super::takeover::{Search, Takeover};
 use super::up::{Pull, SourceRun, UpArgs, leave_out};
-use super::{build, files, fingerprints, news, older, plan, pulled, released};
+use super::{build, files, fingerprints, news, plan, pulled};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -63,11 +63,10 @@ async fn convert_and_plan(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<Prepared, Failure> {
     let stack = Stack::of(loaded);
-    let (deployed, capabilities, pulled, is_current) = tokio::try_join!(
+    let (deployed, capabilities, pulled) = tokio::try_join!(
         stack.deployed(context),
         capabilities(context, loaded),
         pulled::list(context, &stack),
-        check_version(context, &stack, args),
     )?;
     let widened = loaded.with_services(&deployed_guests(loaded, &deployed, args))?;
     let reported = &loaded.diagnostics;
@@ -123,31 +122,8 @@ async fn convert_and_plan(
     let recreate = project.services.iter().filter(|service| args.recreates(service));
     let mut recreate: Vec<String> = recreate.map(|service| service.spec.name.to_string()).collect();
     let pull = args.pull == Some(Pull::Always);
-    let pull_jobs = pulled_jobs(context, &project, cluster.form, args, pulled);
-
-    // The project as an earlier release converted it, with only the jobs that are still that release's.
-    let as_before = |earlier: Cluster, is_of_it: fn(&JobSpec) -> bool| -> Result<Option<Project>, Failure> {
-        let is_candidate = |service: &Service| {
-            let job = service.spec.name.to_string();
-            deployed.spec(&job).is_some_and(is_of_it) && !recreate.contains(&job) && !args.no_recreate
-        };
-        if earlier == cluster || !loaded.services.iter().any(is_candidate) {
-            return Ok(None);
-        }
-        // A file that the old form cannot express has changed since it was deployed.
-        let Ok(mut old) = loaded.for_cluster(&earlier) else { return Ok(None) };
-        args.adjust(&mut old)?;
-        images.apply(&mut old);
-        old.services.retain(|service| {
-            is_candidate(service) && !selection.untouched.contains(service.spec.name.as_str())
-        });
-        Ok(Some(old))
-    };
-    // Before the files are read, because release 0.2.0 uploaded none.
-    if let Some(old) = as_before(Cluster { form: Form::Released, ..cluster.clone() }, is_released)? {
-        Box::pin(released::keep(context, &mut project, &old, pull)).await?;
-    }
-
+    let pull_jobs = pulled_jobs(&project, args, pulled);
+    check_deployed(&project, &deployed, args, &recreate)?;
     for warning in quorate_stack::dropped_volumes(&project, &deployed.0) {
         warn(&context.global, &warning);
     }
@@ -157,13 +133,7 @@ async fn convert_and_plan(
     };
     files.retain(|read| project.services.iter().any(|service| read.is_mounted_by(&service.spec)));
     files::apply(context, &mut project, &files, &deployed, &recreate).await?;
-    if let Some(mut old) = as_before(Cluster { edition: Edition::Previous, ..cluster.clone() }, is_previous)?
-    {
-        files::apply(context, &mut old, &files, &deployed, &recreate).await?;
-        Box::pin(released::keep(context, &mut project, &old, pull)).await?;
-    }
     plan::check_size(&project)?;
-    check_routes(&project, &deployed, args)?;
     let dependencies =
         project.services.iter().filter(|service| args.is_for_run && !args.services.contains(&service.name));
     let skip_pull_jobs: Vec<String> = dependencies
@@ -184,8 +154,8 @@ async fn convert_and_plan(
         fingerprints: fingerprints.clone(),
         remove_orphans: args.remove_orphans,
         // Pruning ends only when the services are healthy.
-        prune: args.remove_orphans && is_current && args.goal() == Goal::Healthy,
-        no_deps: args.no_deps && is_current,
+        prune: args.remove_orphans && args.goal() == Goal::Healthy,
+        no_deps: args.no_deps,
         no_start: args.no_start,
         keep_jobs: kept.iter().map(job_name).collect(),
         keep_replicas: kept
@@ -237,34 +207,25 @@ async fn check_permissions_with_builds(
     }
 }
 
-/// Fails if a label that cannot be converted would remove a deployed route.
-fn check_routes(project: &Project, deployed: &Deployed, args: &UpArgs) -> Result<(), Failure> {
+/// Fails if the conversion would take a route or data from a deployed job.
+fn check_deployed(
+    project: &Project,
+    deployed: &Deployed,
+    args: &UpArgs,
+    recreate: &[String],
+) -> Result<(), Failure> {
     // `run` leaves the job of its own service alone.
     let is_left_alone = |spec: &&JobSpec| {
         args.is_for_run
             && plan::service_of(project, spec.name.as_str()).is_some_and(|service| args.names(service))
     };
     let affected: Vec<JobSpec> = deployed.0.iter().filter(|spec| !is_left_alone(spec)).cloned().collect();
-    plan::undeployable(
-        project,
-        exit::INVALID,
-        quorate_stack::dropped_routes(project, &affected, args.remove_orphans),
-    )
-}
-
-/// Whether the cluster understands all the flags. Fails if the command cannot do without one of them.
-async fn check_version(context: &Context, stack: &Stack, args: &UpArgs) -> Result<bool, Failure> {
-    let matters = args.needs_upgrade().is_some() || args.no_deps || args.remove_orphans;
-    if !matters || older::is_current(context, stack).await? {
-        return Ok(true);
+    let mut problems = quorate_stack::dropped_routes(project, &affected, args.remove_orphans);
+    // A source asks for approval instead.
+    if args.source_run.is_none() {
+        problems.extend(quorate_stack::moved_data(project, &affected, recreate));
     }
-    if let Some(what) = args.needs_upgrade() {
-        return Err(older::refusal(what));
-    }
-    if args.remove_orphans {
-        warn(&context.global, "until the cluster is upgraded, unused networks, secrets and configs stay");
-    }
-    Ok(false)
+    plan::undeployable(project, exit::INVALID, problems)
 }
 
 /// The services that run in the jobs of the selected ones. Applying those jobs without them would remove them.
@@ -276,25 +237,11 @@ fn deployed_guests<'a>(project: &Project, deployed: &'a Deployed, args: &UpArgs)
 }
 
 /// The project's jobs among those for which `compose pull` has found a newer image.
-fn pulled_jobs(
-    context: &Context,
-    project: &Project,
-    form: Form,
-    args: &UpArgs,
-    mut jobs: Vec<String>,
-) -> Vec<String> {
+fn pulled_jobs(project: &Project, args: &UpArgs, mut jobs: Vec<String>) -> Vec<String> {
     if args.pull == Some(Pull::Never) {
         return Vec::new();
     }
     jobs.retain(|job| plan::service_of(project, job).is_some());
-    // An older leader would ignore the list.
-    if form == Form::Released && args.pull != Some(Pull::Always) && !jobs.is_empty() {
-        warn(
-            &context.global,
-            "until the cluster is upgraded, only up --pull always deploys what pull has found",
-        );
-        jobs.clear();
-    }
     jobs
 }
 

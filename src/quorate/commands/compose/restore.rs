@@ -17,7 +17,7 @@ use super::general::ChangeArgs;
 use super::prepare::{Prepared, prepare};
 use super::project::{ProjectArgs, report_warnings};
 use super::up::{self, UpArgs};
-use super::{build, files, older, plan, selection, transfers};
+use super::{build, files, plan, selection, transfers};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -184,7 +184,7 @@ async fn call(
     let explain = |error: ClientError| {
         let clusters = error.api().and_then(|api| api.metadata.get("clusters").cloned()).unwrap_or_default();
         let commands = clusters.split_whitespace().map(|cluster| command_for(context, args, cluster));
-        commands.fold(older::explain("compose restore")(error), Failure::detail)
+        commands.fold(Failure::from(error), Failure::detail)
     };
     let client = transfers::patient_client(context);
     let call = async || client.restore_stack(request.clone()).await;

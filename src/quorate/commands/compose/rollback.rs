@@ -10,7 +10,7 @@ use quorate_wire::status::Reason;
 use super::deployed::Stack;
 use super::follow::Goal;
 use super::general::ChangeArgs;
-use super::{older, plan, up};
+use super::{plan, up};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::print::print;
@@ -65,7 +65,7 @@ pub(super) async fn restore(
     let is_dry_run = request.validate_only;
     let request =
         RollbackStackRequest { namespace: stack.namespace.clone(), name: stack.name.clone(), ..request };
-    let response = Box::pin(submit(context, &request)).await.map_err(older::explain("compose rollback"))?;
+    let response = Box::pin(submit(context, &request)).await?;
     context.observe(response.meta.as_ref());
     if context.json() || context.names_only() {
         context.printer.object(&response, &stack.to_string())?;

@@ -13,8 +13,8 @@ use quorate_wire::common::{ComposeContainer, TakeoverPhase as Phase, TakeoverSte
 
 use super::data_directories::{DataDirectories, is_first_copy};
 use super::deployed::{Deployed, Stack};
+use super::plan;
 use super::up::UpArgs;
-use super::{older, plan};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -40,10 +40,7 @@ async fn ask(
     context: &Context,
     request: GetStackTakeoverRequest,
 ) -> Result<GetStackTakeoverResponse, Failure> {
-    match context.client.get_stack_takeover(request).await {
-        Err(error) if older::is_too_old(&error) => Ok(GetStackTakeoverResponse::default()),
-        response => Ok(response?),
-    }
+    Ok(context.client.get_stack_takeover(request).await?)
 }
 
 /// What the nodes have of a stack's project.

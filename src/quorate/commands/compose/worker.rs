@@ -17,7 +17,7 @@ use clap::{Args as _, FromArgMatches as _};
 use prost::Message as _;
 use quorate_base::format_duration;
 use quorate_pki::Mode;
-use quorate_wire::agent::{SourceDeployment, SourceFault, SourceOutcome, SourceWork};
+use quorate_wire::agent::{SourceBasis, SourceDeployment, SourceFault, SourceOutcome, SourceWork};
 use quorate_wire::api::{
     ListStackRevisionsRequest, RollbackStackRequest, ServiceVerdict, StackOrigin, StackRevision,
 };
@@ -138,13 +138,11 @@ impl Worker<'_> {
             deployed = Box::pin(self.deploy(&mut attempt)) => deployed,
             () = deadline => Err(Box::pin(self.explain_timeout()).await),
         };
-        let outcome = match deployed {
+        match deployed {
             Ok(Ending::InEffect) => outcome::of_success(&attempt, self.memory()),
             Ok(Ending::NeedsApproval(approval)) => Box::pin(self.await_approval(approval, before)).await,
             Err(failure) => Box::pin(self.fail(failure, &attempt, before)).await,
-        };
-        // Below cluster version 5 the managers cannot record a result.
-        SourceOutcome { result: outcome.result.filter(|_| self.deployment.basis.is_some()), ..outcome }
+        }
     }
 
     /// The wait may be long, so what an unfinished run has changed stays only if it becomes healthy.
@@ -201,7 +199,11 @@ impl Worker<'_> {
     }
 
     fn memory(&self) -> SourceMemory {
-        self.deployment.basis.as_ref().and_then(|basis| basis.memory.clone()).unwrap_or_default()
+        self.basis().memory.unwrap_or_default()
+    }
+
+    fn basis(&self) -> SourceBasis {
+        self.deployment.basis.clone().unwrap_or_default()
     }
 
     fn stack(&self) -> Stack {

@@ -154,17 +154,9 @@ pub(super) async fn configure(context: &Context, args: &ConfigureArgs) -> Result
     }
     let request_id = context.request_id(1)?;
     let validate_only = args.dry_run;
-    let uses_safeguards = change.uses_safeguards();
     let request = UpdateNetworkSettingsRequest { settings: Some(change), request_id, validate_only };
     let done = context.client.update_network_settings(request).await?;
     let settings = done.settings.clone().unwrap_or_default();
-    if uses_safeguards && !settings.uses_safeguards() {
-        return Err(Failure::new(
-            exit::ERROR,
-            "the manager is too old for --open-ports and --allow-*, and ignored them",
-        )
-        .hint("upgrade all managers, then repeat the command"));
-    }
     let note = if validate_only { "\n\ndry run: nothing was changed" } else { "" };
     context.written(&done, &settings.mode, || format!("{}{note}", render::settings(&settings)))
 }

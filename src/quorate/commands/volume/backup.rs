@@ -11,7 +11,6 @@ use quorate_wire::common::{moment, timestamp};
 use super::transfers::{StartArgs, report, settle};
 use super::{find, label, qualify};
 use crate::cli::context::Context;
-use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::confirm;
@@ -133,10 +132,7 @@ pub(super) async fn restore(context: &Context, args: RestoreArgs) -> Result<(), 
         None => Box::pin(choose(context, &namespace, &name, &args)).await?,
     };
     if args.to.is_none() && has_data(context, &namespace, &name).await? {
-        let backup = match backup_id.as_str() {
-            "" => "the newest backup".to_owned(),
-            id => format!("backup {}", short_id(id)),
-        };
+        let backup = format!("backup {}", short_id(&backup_id));
         let question = format!(
             "Restart the tasks of volume {} on {backup}, with their other volumes? The current data is kept aside.",
             label(&namespace, &name)
@@ -162,8 +158,7 @@ pub(super) async fn restore(context: &Context, args: RestoreArgs) -> Result<(), 
     report(context, &response, &transfer)
 }
 
-/// Shows the backup that the managers choose, and returns its ID and the warnings about it. The ID is empty if they are
-/// of a release that chooses only during the restore.
+/// Shows the backup that the managers choose, and returns its ID and the warnings about it.
 async fn choose(
     context: &Context,
     namespace: &str,
@@ -174,7 +169,6 @@ async fn choose(
         time: args.at.map(timestamp),
         cluster: args.from_cluster.clone().unwrap_or_default(),
     };
-    let is_default = choice == api::VolumeBackupChoice::default();
     let request = api::ListVolumeBackupsRequest {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
@@ -182,11 +176,7 @@ async fn choose(
         choice: Some(choice),
     };
     let response = patient_client(context).list_volume_backups(request).await?;
-    let Some(chosen) = response.chosen else {
-        let unsupported = Failure::new(exit::ERROR, "the managers do not support --at and --from-cluster")
-            .hint("upgrade them, or pass --backup");
-        return if is_default { Ok(Default::default()) } else { Err(unsupported) };
-    };
+    let chosen = response.chosen.unwrap_or_default();
     let age = since(chosen.time.as_ref(), context.now(), moment);
     Display::new(context).note(context, &format!("taking backup {}, {age} old", short_id(&chosen.id)));
     response.warnings.iter().for_each(|warning| warn(context, warning));

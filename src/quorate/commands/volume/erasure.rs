@@ -9,7 +9,7 @@ use quorate_wire::status::Reason;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::wait::display::Display;
-use crate::cli::wait::{has_reason, is_from_older_manager, poll};
+use crate::cli::wait::{has_reason, poll};
 
 const HINT: &str = "remove any container from outside the cluster that mounts the volume, or see the node's log; \
                     the node keeps trying";
@@ -61,28 +61,19 @@ impl Deleted {
         // Linearizable whatever --consistency says: a state from before the deletion would show nothing left to erase.
         let request =
             ListVolumeDeletionsRequest { namespace, volume: self.name.clone(), ..Default::default() };
-        match Box::pin(context.client.list_volume_deletions(request)).await {
-            Ok(mut listed) => {
-                self.update(listed.deletions.pop().unwrap_or_default());
-                Ok(())
-            }
-            // A manager that is not upgraded yet. Another one may get the next call.
-            Err(error) if is_from_older_manager(&error) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        let mut listed = Box::pin(context.client.list_volume_deletions(request)).await?;
+        self.update(listed.deletions.pop().unwrap_or_default());
+        Ok(())
     }
 }
 
-/// The earlier deletions that are [pending](Deleted::is_pending). An older manager knows of none.
+/// The earlier deletions that are [pending](Deleted::is_pending).
 pub(crate) async fn unfinished(
     context: &Context,
     request: ListVolumeDeletionsRequest,
 ) -> Result<Vec<Deleted>, ClientError> {
     let namespace = request.namespace.clone();
-    let listed = match Box::pin(context.client.list_volume_deletions(request)).await {
-        Err(error) if is_from_older_manager(&error) => return Ok(Vec::new()),
-        listed => listed?,
-    };
+    let listed = Box::pin(context.client.list_volume_deletions(request)).await?;
     let volume = |deletion: VolumeDeletion| {
         let response = DeleteVolumeResponse { meta: listed.meta.clone(), ..Default::default() };
         let mut volume = Deleted { namespace: namespace.clone(), name: deletion.name.clone(), response };

@@ -164,19 +164,11 @@ async fn require_permission(context: &Context, namespace: &str) -> Result<(), Fa
         resource: "volume".to_owned(),
         namespace: namespace.to_owned(),
     };
-    let error = match context.client.check_access(request).await {
-        Ok(response) if response.allowed => return Ok(()),
-        Ok(_) => ApiError::new(
-            Reason::PermissionDenied,
-            format!("you lack the permission \"import volume\" in namespace {namespace}"),
-        ),
-        // The namespace has been accepted, so it is the verb that the manager does not know.
-        Err(error) if has_reason(&error, Reason::ArgumentInvalid) => {
-            ApiError::new(Reason::ClusterTooOld, "the managers cannot import volumes")
-        }
-        Err(error) => return Err(error.into()),
-    };
-    Err(Failure::of_api(&error))
+    if context.client.check_access(request).await?.allowed {
+        return Ok(());
+    }
+    let message = format!("you lack the permission \"import volume\" in namespace {namespace}");
+    Err(Failure::of_api(&ApiError::new(Reason::PermissionDenied, message)))
 }
 
 /// Refuses flags that an existing volume would ignore. The same command can be repeated after a failure.

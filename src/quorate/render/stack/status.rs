@@ -18,7 +18,6 @@ pub(crate) const VERDICTS: &[Column<StackServiceStatus>] = &[
     column("message", "DETAILS", Align::Left, Keep::Shorten(20), |one, _| printable(&one.message).into()),
 ];
 
-/// An older manager reports none.
 pub(crate) fn health(health: StackHealth) -> &'static str {
     match health {
         StackHealth::Unspecified => "unknown",

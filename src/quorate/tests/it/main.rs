@@ -11,6 +11,7 @@ mod compose_up;
 mod cp;
 mod deployments;
 mod dev;
+mod floor;
 mod job_files;
 mod logs;
 mod recovery;

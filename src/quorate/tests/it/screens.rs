@@ -141,7 +141,7 @@ fn nodes() -> Vec<Node> {
         allocatable: resources(8_000, 32),
         reserved: resources(6_200, 21),
         tasks: 14,
-        agent_version: "0.1.0".into(),
+        agent_version: "0.5.0".into(),
         last_heard: Some(duration(Duration::from_millis(1_200))),
         revision: 40,
         ..Node::default()
@@ -193,7 +193,7 @@ fn cluster() -> GetClusterStatusResponse {
     let manager = |name: &str, address: &str| Manager {
         name: name.into(),
         api_address: address.into(),
-        binary_version: "0.1.0".into(),
+        binary_version: "0.5.0".into(),
         role: ManagerRole::Voter.into(),
         ..Manager::default()
     };

@@ -4,6 +4,7 @@ pub(crate) mod cluster;
 pub(crate) mod home;
 mod members;
 pub(crate) mod raft;
+mod stacks;
 pub(crate) mod terminal;
 
 use std::collections::VecDeque;
@@ -13,7 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::StreamExt as _;
 use quorate_base::sync::lock;
-use quorate_base::{Clock, TaskGroup, TaskKind};
+use quorate_base::{Clock, Mono, TaskGroup, TaskKind};
 use quorate_manager::{Listeners, ManagerConfig};
 use quorate_pki::{Profile, Security};
 use quorate_telemetry::logging::LogHandle;
@@ -22,6 +23,7 @@ use quorate_wire::api::job_service_server::{JobService, JobServiceServer};
 use quorate_wire::api::job_spec::Kind;
 use quorate_wire::api::node_service_server::{NodeService, NodeServiceServer};
 use quorate_wire::api::raft_service_server::RaftServiceServer;
+use quorate_wire::api::stack_service_server::StackServiceServer;
 use quorate_wire::api::task_service_server::{TaskService, TaskServiceServer};
 use quorate_wire::api::watch_service_server::{WatchService, WatchServiceServer};
 use quorate_wire::api::*;
@@ -41,6 +43,8 @@ pub(crate) struct State {
     pub(crate) refusal: Option<ApiError>,
     pub(crate) views: VecDeque<View>,
     pub(crate) reads: Vec<bool>,
+    /// When the job was first judged in a converged view.
+    pub(crate) converged_at: Option<Mono>,
     pub(crate) tasks: Vec<Task>,
     pub(crate) applied: Vec<ApplyJobRequest>,
     /// Whether applies report no change.
@@ -86,6 +90,7 @@ impl Fake {
             .add_service(NodeServiceServer::new(fake.clone()))
             .add_service(ClusterServiceServer::new(fake.clone()))
             .add_service(RaftServiceServer::new(fake.clone()))
+            .add_service(StackServiceServer::new(fake.clone()))
             .add_service(WatchServiceServer::new(fake.clone()));
         group.spawn(TaskKind::critical("fake"), router.serve_with_incoming(listener.incoming()));
         fake
@@ -93,7 +98,9 @@ impl Fake {
 
     /// Sets the responses to successive reads. The last one repeats.
     pub(crate) fn respond_with(&self, views: impl IntoIterator<Item = View>) {
-        lock(&self.state).views = views.into_iter().collect();
+        let mut state = lock(&self.state);
+        state.views = views.into_iter().collect();
+        state.converged_at = None;
     }
 
     pub(crate) fn command(&self, args: &[&str]) -> Command {

@@ -26,7 +26,7 @@ pub(super) fn decrypt(
     };
     let had_ciphertext = |one: &Earlier| match &one.listing {
         Some(listing) => tree.had_ciphertext_in(listing, &decrypt),
-        // An older manager does not list files. Plaintext would have come with a secret.
+        // The leader lacks the upload. Plaintext would have come with a secret.
         None => one.files.secret.is_empty() || one.files.size == tree.size(),
     };
     if upload.decrypts.is_none() && earlier.iter().any(had_ciphertext) {

@@ -8,12 +8,10 @@ use quorate_wire::common::duration;
 use serde_json::json;
 
 use crate::cli::context::Context;
-use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::print;
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::follow::{self, Follow, Goal};
-use crate::commands::compose::older;
 
 #[derive(Clone)]
 pub(crate) enum Action {
@@ -117,18 +115,7 @@ impl Request<'_> {
                 )
             }
         };
-        match sent {
-            Err(error) if older::is_too_old(&error) && matches!(self.action, Action::Cancel) => {
-                let hint = "quorate deployment rollback JOB    undo the update of one service";
-                Err(Failure::new(exit::ERROR, "compose cancel needs all managers to run 0.5.0 or later")
-                    .hint(hint))
-            }
-            Ok(operation) => Ok(operation.unwrap_or_default()),
-            Err(error) if older::is_too_old(&error) && !older::is_current(context, self.stack).await? => {
-                Err(older::refusal("this command"))
-            }
-            Err(error) => Err(error.into()),
-        }
+        Ok(sent?.unwrap_or_default())
     }
 
     /// Prints the services that the command has acted on, or would in a dry run.

@@ -202,17 +202,6 @@ impl UpArgs {
         self.is_whole_file && !self.no_start
     }
 
-    /// A given flag that cannot work below cluster version 4.
-    pub(crate) fn needs_upgrade(&self) -> Option<&'static str> {
-        let flags = [
-            (self.no_start, "creating services without starting them"),
-            (self.no_recreate, "--no-recreate"),
-            (self.renew_anon_volumes, "--renew-anon-volumes"),
-            (self.attach.is_attached(), "stopping the stack when a container exits"),
-        ];
-        flags.into_iter().find_map(|(is_given, what)| is_given.then_some(what))
-    }
-
     /// Whether the command is about this service, or about one that runs in its job.
     pub(crate) fn names(&self, service: &Service) -> bool {
         let is_own =

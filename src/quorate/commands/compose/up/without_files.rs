@@ -13,10 +13,8 @@ use crate::cli::print::{confirm, print};
 use crate::cli::redact;
 use crate::cli::wait::display::succeeded;
 use crate::commands::compose::deployed::Stack;
-use crate::commands::compose::{older, plan};
+use crate::commands::compose::plan;
 use crate::commands::job::warn;
-
-const COMMAND: &str = "up --pull always without a Compose file";
 
 pub(super) fn applies(args: &UpArgs, options: &Options) -> bool {
     let is_named = options.project_name.is_some() || options.environment.contains_key("COMPOSE_PROJECT_NAME");
@@ -86,7 +84,7 @@ async fn request(
         request_id: context.request_id(1)?,
         validate_only,
     };
-    let mut response = context.client.update_stack_images(request).await.map_err(older::explain(COMMAND))?;
+    let mut response = context.client.update_stack_images(request).await?;
     context.observe(response.meta.as_ref());
     redact::changes(&mut response.changes);
     Ok(response)

@@ -31,7 +31,10 @@ impl Worker<'_> {
         };
         let updated = named("job", StackAction::Update);
         let takes_something = !updated.is_empty() || !selection.removed.is_empty();
-        let Some(basis) = self.deployment.basis.as_ref().filter(|_| takes_something) else { return Ok(None) };
+        if !takes_something {
+            return Ok(None);
+        }
+        let basis = self.basis();
         let names = deployed.0.iter().map(|spec| spec.name.to_string());
         let (image_volumes, variables, removed_files) = tokio::try_join!(
             self.image_volumes(),

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_pki::Checksum;
 use quorate_stack::Selection;
-use quorate_wire::agent::SourceBasis;
 use quorate_wire::api::{ApplyStackResponse, JobStatus, ServiceVerdict, StackAction, StackChange};
 use quorate_wire::common::ApprovalRequest;
 
@@ -106,8 +105,7 @@ impl Worker<'_> {
     fn source_run(&self) -> SourceRun {
         let mut salt = Checksum::default();
         salt.update(self.deployment.age_identity.as_bytes());
-        let whole_commit = || SourceBasis { is_requested: true, ..SourceBasis::default() };
-        let basis = self.deployment.basis.clone().unwrap_or_else(whole_commit);
+        let basis = self.basis();
         SourceRun {
             origin: self.origin(),
             allows_build: self.deployment.allow_build,
@@ -120,10 +118,13 @@ impl Worker<'_> {
     /// The jobs that get a new version, and those that an unfinished run has given one. A job that is only started again
     /// had failed for a reason of its own.
     fn changing_jobs(&self, selection: &Selection, changes: &[StackChange]) -> BTreeSet<String> {
-        let is_unsettled = |job: &String| match &self.deployment.basis {
-            Some(basis) if !basis.unsettled_jobs.is_empty() => basis.unsettled_jobs.contains(job),
-            Some(_) => self.deployment.is_unsettled,
-            None => true,
+        let unsettled_jobs = self.basis().unsettled_jobs;
+        let is_unsettled = |job: &String| {
+            if unsettled_jobs.is_empty() {
+                self.deployment.is_unsettled
+            } else {
+                unsettled_jobs.contains(job)
+            }
         };
         let is_changing = |change: &&StackChange| match change.action() {
             StackAction::Create => true,

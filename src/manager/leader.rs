@@ -153,7 +153,8 @@ impl Duties {
             biased;
             () = self.core.version_reached(ClusterVersion::FLOOR) => {}
             failure = group.failed() => {
-                return warn!(term = term.0, %failure, "a leader duty failed; restarting all duties");
+                warn!(term = term.0, %failure, "a leader duty failed; restarting all duties");
+                return;
             }
         }
         let view = self.core.node.view();

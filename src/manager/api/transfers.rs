@@ -6,16 +6,15 @@ use quorate_wire::api::{
 };
 use tonic::{Request, Response, Status, Streaming, codec::CompressionEncoding::Gzip};
 
-use crate::{api::Context, core::Core, relay::Relays, request::output::ResponseStream};
+use crate::{api::Context, relay::Relays, request::output::ResponseStream};
 
 /// Implements `TransferService`.
 pub(super) struct TransferApi {
-    core: Core,
     relays: Relays,
 }
 
 pub(super) fn server(context: &Context<'_>) -> TransferServiceServer<TransferApi> {
-    let api = TransferApi { core: context.core.clone(), relays: context.relays.clone() };
+    let api = TransferApi { relays: context.relays.clone() };
     TransferServiceServer::new(api).accept_compressed(Gzip)
 }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     extract::{Request, State},
-    middleware::map_request_with_state,
+    middleware::{Next, from_fn_with_state},
     response::Response,
 };
 use quorate_model::ClusterVersion;
@@ -29,18 +29,17 @@ const EXEMPT: [&str; 7] = [
 
 /// Puts the services of the API behind the hold.
 pub(crate) fn until_floor(routes: Routes, core: Core) -> Routes {
-    routes.into_axum_router().layer(map_request_with_state(Arc::new(core), hold)).into()
+    routes.into_axum_router().layer(from_fn_with_state(Arc::new(core), hold)).into()
 }
 
-async fn hold(State(core): State<Arc<Core>>, request: Request) -> Result<Request, Response> {
-    if may_serve(&core) || is_exempt(request.uri().path()) {
-        return Ok(request);
+async fn hold(State(core): State<Arc<Core>>, request: Request, next: Next) -> Response {
+    if !may_serve(&core) && !is_exempt(request.uri().path()) {
+        let reached = Box::pin(core.version_reached(ClusterVersion::FLOOR));
+        if tokio::time::timeout(core.cluster_wait(WAIT), reached).await.is_err() {
+            return Status::from(core.below_floor()).into_http();
+        }
     }
-    let reached = tokio::time::timeout(core.cluster_wait(WAIT), core.version_reached(ClusterVersion::FLOOR));
-    match Box::pin(reached).await {
-        Ok(()) => Ok(request),
-        Err(_) => Err(Status::from(core.below_floor()).into_http()),
-    }
+    next.run(request).await
 }
 
 fn may_serve(core: &Core) -> bool {

@@ -1,7 +1,9 @@
 use std::sync::Arc;
 
 use quorate_base::Timestamp;
-use quorate_model::{JobKind, JobSpec, Name, Resources, Slot, TaskState, options::Dependency};
+use quorate_model::{
+    ClusterVersion, JobKind, JobSpec, Name, Resources, Slot, TaskState, options::Dependency,
+};
 
 use super::*;
 use crate::{

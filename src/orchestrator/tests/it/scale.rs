@@ -110,15 +110,16 @@ fn tasks_of_a_lost_node_are_replaced_at_once_and_without_blame() {
 }
 
 #[test]
-fn a_replacement_that_was_lost_with_its_leader_is_made_by_the_next_one() {
-    let (mut cluster, job) = Cluster::v1_with(2, service(1));
+fn a_replacement_that_one_leader_began_is_finished_by_the_next() {
+    let (mut cluster, job) = Cluster::with(2, service(1));
     let lost = cluster.live(job)[&0].clone();
     cluster.judge(lost.node.unwrap(), NodeStatus::Down);
     let commands = cluster.commands("service");
     cluster.run(commands[0].clone());
-    assert!(cluster.live(job).is_empty(), "the old leader got no further");
+    assert_eq!(cluster.live(job)[&0].node, None, "the old leader got no further");
     cluster.converge();
-    assert_eq!(cluster.live(job)[&0].status.state, TaskState::Running);
+    let replacement = &cluster.live(job)[&0];
+    assert!(replacement.id != lost.id && replacement.is_up(), "{replacement:?}");
 }
 
 #[test]

@@ -29,12 +29,9 @@ pub(super) fn fragment(update: NetworkMapUpdate) -> Bytes {
 
 impl MapMessage {
     /// The messages that carry it. Fragments always travel as parts.
-    pub fn into_bodies(self, accepts_parts: bool) -> Box<dyn Iterator<Item = Body> + Send> {
+    pub fn into_bodies(self) -> Box<dyn Iterator<Item = Body> + Send> {
         match self {
-            Self::Whole(body) if accepts_parts => {
-                Box::new(split_response(Arc::unwrap_or_clone(body)).into_iter())
-            }
-            Self::Whole(body) => Box::new(std::iter::once(Arc::unwrap_or_clone(body))),
+            Self::Whole(body) => Box::new(split_response(Arc::unwrap_or_clone(body)).into_iter()),
             Self::Fragments(fragments) => {
                 let mut rest = VecDeque::from(fragments);
                 Box::new(std::iter::from_fn(move || (!rest.is_empty()).then(|| next_part(&mut rest))))
@@ -123,7 +120,7 @@ mod tests {
             fragments
                 .push(fragment(NetworkMapUpdate { peers: [entry].into(), ..NetworkMapUpdate::default() }));
         }
-        let parts: Vec<_> = MapMessage::Fragments(fragments).into_bodies(true).collect();
+        let parts: Vec<_> = MapMessage::Fragments(fragments).into_bodies().collect();
         assert_eq!(parts.len(), 3);
         let mut joiner = PartJoiner::default();
         let join = |part| joiner.join(SyncNetworkResponse { body: Some(part) }).unwrap();

@@ -72,7 +72,7 @@ fn expected(state: &State, node: u32, scope: MapScope) -> NetworkMap {
 fn decode(message: MapMessage) -> Body {
     let mut joiner = PartJoiner::default();
     let join = |body| joiner.join(SyncNetworkResponse { body: Some(body) }).unwrap();
-    let [body] = Vec::from_iter(message.into_bodies(true).filter_map(join)).try_into().unwrap();
+    let [body] = Vec::from_iter(message.into_bodies().filter_map(join)).try_into().unwrap();
     body
 }
 

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -60,14 +61,18 @@ LISTINGS = [
     "volume policy ls",
     "notify ls",
     "notify alerts",
+    "notify history",
     "registry ls",
     "image ls",
     "source ls",
     "source inspect followed",
+    "source inspect awaiting",
     "gateway dns ls",
     "compose -p notes history",
     "compose -p operated history",
     "compose -p followed history",
+    "compose -p adopted history",
+    "compose -p renamed history",
 ]
 SECURE_LISTINGS = ["auth policy ls", "auth token ls", "ca ls", "gateway address ls"]
 TEXTS = ["compose -p operated history 2 --sources", "source logs followed"]
@@ -223,8 +228,8 @@ class Recording:
         self.cli(f"gateway dns set {ZONE} --records 192.0.2.2")
         until("the second address", lambda: "192.0.2.1" not in self.cli("gateway dns records"))
 
-    def commit(self, subject: str) -> None:
-        git = ["git", "-C", str(self.servers / "followed"), "-c", "user.name=Ann", "-c", "user.email=ann@example.com"]
+    def commit(self, project: Path, subject: str) -> None:
+        git = ["git", "-C", str(project), "-c", "user.name=Ann", "-c", "user.email=ann@example.com"]
         run(*git, "init", "--initial-branch=main")
         run(*git, "add", ".")
         run(*git, "commit", "--message", subject)
@@ -233,15 +238,41 @@ class Recording:
         """The first commit is deployed, and the second one fails."""
         project = self.servers / "followed"
         shutil.copytree(OUT / "compose/followed", project)
-        self.commit("Add the web service")
+        self.commit(project, "Add the web service")
         forge = Path(__file__).with_name("forge.py")
         self.serve("forge", FORGE_PORT, "python3", forge, SERVERS, ADDRESS, str(FORGE_PORT))
         settings = "--ref main --interval 1h --deploy-timeout 10m --git-user deploy --git-token-file -"
         self.cli(f"source add followed http://{ADDRESS}:{FORGE_PORT}/followed {settings}", stdin="example")
         (project / "compose.yaml").write_text("services: invalid\n")
-        self.commit("Break the file")
+        self.commit(project, "Break the file")
         run("on", self.host, *self.command("source sync followed"), fails=True)
         until("the alert", lambda: "source-failed" in self.cli("notify alerts"))
+
+    def await_an_approval(self) -> None:
+        """The first commit is deployed, and the second one would empty a variable."""
+        project = self.servers / "awaiting"
+        shutil.copytree(OUT / "compose/awaiting", project)
+        self.commit(project, "Add the web service")
+        settings = "--ref main --interval 1h --env-file production.env --var REGION=north --age-key-file -"
+        self.cli(f"source add awaiting http://{ADDRESS}:{FORGE_PORT}/awaiting {settings}", stdin=run("age-keygen"))
+        (project / "production.env").write_text("MODE=\n")
+        self.commit(project, "Empty a variable")
+        run("on", self.host, *self.command("source sync awaiting"), fails=True)
+        until("the request for approval", lambda: "EMPTIED_VARIABLE" in self.cli("source inspect awaiting -o json"))
+
+    def take_over_a_project(self) -> None:
+        """The labels are those that Docker Compose would set."""
+        label = "--label com.docker.compose"
+        volume = f"{label}.project=adopted {label}.volume=data adopted_data"
+        service = f"{label}.project=adopted {label}.service=db {label}.oneoff=False"
+        container = f"--name adopted-db-1 --stop-signal SIGKILL --volume adopted_data:/data {IMAGE} sleep 1000"
+        run("on", self.host, *f"docker volume create {volume}".split())
+        run("on", self.host, *f"docker run --detach {service} {container}".split())
+        self.cli(f"compose up --yes -f {PROJECTS}/adopted/compose.yaml")
+
+    def begin_a_succession(self) -> None:
+        self.cli(f"compose up -f {PROJECTS}/renamed/before.yaml")
+        self.cli(f"compose up -d --remove-orphans -f {PROJECTS}/renamed/compose.yaml")
 
     def start_registry(self) -> int:
         """It asks for no password. The engine accepts plain HTTP from a loopback address."""
@@ -288,7 +319,7 @@ class Recording:
             "survive": "node-loss",
         }
         self.cli("run -", stdin=json.dumps(job))
-        self.cli("scale promised=1")
+        self.cli("scale -d promised=1")
         until("the alert", lambda: "promise-broken" in self.cli("notify alerts"))
 
     def begin_a_preparation(self, registry: int) -> None:
@@ -324,13 +355,16 @@ class Recording:
         self.back_up_a_volume()
         self.open_an_alert()
         self.operate_a_stack()
+        self.take_over_a_project()
         self.servers.mkdir()
         registry = self.start_registry()
         self.update_images()
         self.restore_a_stack()
         self.follow_a_repository()
+        self.await_an_approval()
         self.publish_dns_records()
         self.break_a_promise()
+        self.begin_a_succession()
         self.begin_a_preparation(registry)
         (self.root / "unlock.key").write_text(self.cli("cluster unlock-key"))
         self.save_listings()
@@ -345,10 +379,10 @@ def main() -> None:
     ARCHIVE.mkdir()
     secure = Recording("mtls", "m1")
     secure.start_secure()
-    secure.record()
     plaintext = Recording("plaintext", "n1")
     plaintext.start_plaintext()
-    plaintext.record()
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(Recording.record, [secure, plaintext]))
 
     # For the unit tests of the agent, which read private formats.
     (OUT / "agent").mkdir(exist_ok=True)

@@ -13,11 +13,18 @@ out=$ROOT/chaos/golden/$("$released" --version | cut -d ' ' -f 2)
 trap stop_engine EXIT
 need_bed
 need_registry
-need_commands zstd restic mkfs.ext4:e2fsprogs git bwrap:bubblewrap knotd:knot /usr/sbin/keepalived:keepalived
+need_commands age-keygen:age zstd restic mkfs.ext4:e2fsprogs git bwrap:bubblewrap knotd:knot /usr/sbin/keepalived:keepalived
 [[ -n ${CHAOS:-} ]] || need_programs
 export QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT=100 QUORATE_AGENT_PRESSURE__DISK_FREE=0B
-QUORATE=$released PYTHONPATH=$ROOT/chaos \
+export QUORATE=$released PYTHONPATH=$ROOT/chaos
+# Each recorder writes its archive last, so a run after a failure repeats only what is missing.
+if [[ ! -e $out/data.tar.zst ]]; then
     run_chaos bed --empty --managers 1 --agents 1 -- python3 -B "$ROOT/chaos/golden/record.py" "$out"
+fi
+if [[ ! -e $out/synchronous.tar.zst ]]; then
+    need_kernels
+    python3 -B "$ROOT/chaos/golden/synchronous.py" "$out"
+fi
 
 cd "$out"
 sums=$(find . -type f -printf '%P\n' | LC_ALL=C sort | xargs sha256sum)

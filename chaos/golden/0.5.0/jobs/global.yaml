@@ -1,0 +1,5 @@
+apiVersion: quorate/v1
+name: global
+type: global-batch
+runtime: process
+command: [/bin/true]

@@ -186,6 +186,7 @@ mod tests {
             ("0.2.0", vec![0, 8 << 20]),
             ("0.3.0", vec![0, 0, 8 << 20]),
             ("0.4.0", vec![0, 0, 0, 0, 0, 0, 8 << 20]),
+            ("0.5.0", vec![0, 0, 0, 0, 0, 0, 0, 8 << 20]),
         ];
         for (release, expected) in releases {
             let root = golden.join(release).join("agent");
@@ -194,6 +195,21 @@ mod tests {
             sizes.sort_unstable();
             assert_eq!(sizes, expected);
             for held in records {
+                assert_eq!(held.encode_to_vec(), fs::read(held.file(&root)).unwrap());
+            }
+        }
+    }
+
+    #[test]
+    fn the_records_of_synchronous_volumes_load_without_loss() {
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.5.0/synchronous");
+        for machine in ["k1", "k2"] {
+            let root = golden.join(machine);
+            let records = load(&root);
+            assert_eq!(records.len(), 5, "{machine}");
+            for held in records {
+                let disk = Path::new(&held.dir).parent().unwrap();
+                assert!(disk.ends_with(held.volume.disk_id().unwrap()), "{held:?}");
                 assert_eq!(held.encode_to_vec(), fs::read(held.file(&root)).unwrap());
             }
         }

@@ -128,17 +128,17 @@ async fn what_is_no_longer_needed_is_deleted() {
 #[test]
 fn the_gateway_users_that_a_release_kept_are_opened() {
     for release in ["0.4.0", "0.5.0"] {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden").join(release);
-    // A vault deletes what it cannot open, so it gets a copy.
-    let dir = tempfile::tempdir().unwrap();
-    let vault = dir.path().join(SECRETS);
-    fs::create_dir(&vault).unwrap();
-    for name in [KEY_FILE, GATEWAY] {
-        fs::copy(golden.join("agent").join(SECRETS).join(name), vault.join(name)).unwrap();
-    }
-    let gateway = Kept::open(dir.path(), true).load_gateway().unwrap();
-    let [users] = gateway.users.as_slice() else { panic!("{gateway:?}") };
-    assert_eq!(users.secret, "staff");
-    assert!(users.htpasswd.starts_with(b"ann:"));
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden").join(release);
+        // A vault deletes what it cannot open, so it gets a copy.
+        let dir = tempfile::tempdir().unwrap();
+        let vault = dir.path().join(SECRETS);
+        fs::create_dir(&vault).unwrap();
+        for name in [KEY_FILE, GATEWAY] {
+            fs::copy(golden.join("agent").join(SECRETS).join(name), vault.join(name)).unwrap();
+        }
+        let gateway = Kept::open(dir.path(), true).load_gateway().unwrap();
+        let [users] = gateway.users.as_slice() else { panic!("{gateway:?}") };
+        assert_eq!(users.secret, "staff");
+        assert!(users.htpasswd.starts_with(b"ann:"));
     }
 }

@@ -192,7 +192,8 @@ fn the_ledgers_of_releases_load_without_loss() {
 
 #[test]
 fn the_ledgers_of_a_release_with_synchronous_volumes_load_without_loss() {
-    let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.5.0/synchronous");
+    let golden =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.5.0/synchronous");
     let mut running = Vec::new();
     for machine in ["k1", "k2"] {
         let path = golden.join(machine).join("ledger");

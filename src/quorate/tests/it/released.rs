@@ -1,10 +1,12 @@
 //! This build opens everything that each release wrote (`chaos/golden`).
 
 mod clusters;
+mod since_0_4;
 mod v0_1;
 mod v0_2;
 mod v0_3;
 mod v0_4;
+mod v0_5;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -15,6 +17,7 @@ use std::time::Duration;
 
 use quorate_base::Clock;
 use quorate_base::test_util::ReservedPort;
+use quorate_model::ClusterVersion;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
@@ -40,11 +43,7 @@ struct Released {
 
 impl Released {
     fn unpack(golden: &str, cluster: &'static str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let archive = zstd::decode_all(File::open(Path::new(golden).join("data.tar.zst")).unwrap()).unwrap();
-        fs::write(dir.path().join("data.tar"), archive).unwrap();
-        // The tar crate cannot create the FIFO in the task's directory.
-        succeed(Command::new("tar").args(["-xmf", "data.tar"]).current_dir(&dir));
+        let dir = extract(golden, "data.tar.zst");
         let recorded = RECORDED_PORTS.map(|port| {
             let address = SocketAddr::from((RECORDED_ADDRESS, port));
             let socket = TcpSocket::new_v4().unwrap();
@@ -88,6 +87,9 @@ impl Released {
     fn start_manager(&mut self, data_dir: &str) {
         self.daemons.push(self.manager_command(&["manager", "run"], data_dir).spawn().unwrap());
         wait_for("the manager", || self.client(&["job", "ls"]).output().unwrap().status.success());
+        wait_for("the newest cluster version", || {
+            self.json(&["raft", "status"])[0]["status"]["clusterVersion"] == ClusterVersion::NEWEST.0
+        });
     }
 
     fn start_agent(&mut self, name: &str) {
@@ -103,6 +105,16 @@ impl Drop for Released {
             drop(daemon.kill().and_then(|()| daemon.wait()));
         }
     }
+}
+
+/// Unpacks one of a release's archives.
+fn extract(golden: &str, name: &str) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = zstd::decode_all(File::open(Path::new(golden).join(name)).unwrap()).unwrap();
+    fs::write(dir.path().join("data.tar"), archive).unwrap();
+    // The tar crate cannot create the FIFO in the task's directory.
+    succeed(Command::new("tar").args(["-xmf", "data.tar"]).current_dir(&dir));
+    dir
 }
 
 /// Whether `actual` has everything in `expected`. Objects may have further keys.

@@ -96,22 +96,46 @@ pub(super) fn mount(data: &Data) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use quorate_wire::common::CopyOf;
 
     use super::*;
 
+    fn golden() -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden")
+    }
+
     #[test]
     fn the_records_of_a_release_are_read_as_the_agent_reads_them() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.3.0/agent");
-        let listed = read(&dir, "m1", |warning| panic!("{warning}"));
-        assert_eq!(listed.iter().filter(|data| !data.disk_image.is_empty()).count(), 1);
-        let kept = quorate_agent::volumes::kept(&dir);
-        for data in listed.iter().filter(|data| !data.disk_image.is_empty()) {
-            let disk = kept
-                .iter()
-                .filter_map(|one| one.dir.as_ref())
-                .find(|dir| Path::new(&data.path).starts_with(dir));
-            assert_eq!(disk.unwrap().join(DISK_IMAGE), Path::new(&data.disk_image));
+        for release in ["0.3.0", "0.5.0"] {
+            let dir = golden().join(release).join("agent");
+            let listed = read(&dir, "m1", |warning| panic!("{warning}"));
+            assert_eq!(listed.iter().filter(|data| !data.disk_image.is_empty()).count(), 1);
+            let kept = quorate_agent::volumes::kept(&dir);
+            for data in listed.iter().filter(|data| !data.disk_image.is_empty()) {
+                let disk = kept
+                    .iter()
+                    .filter_map(|one| one.dir.as_ref())
+                    .find(|dir| Path::new(&data.path).starts_with(dir));
+                assert_eq!(disk.unwrap().join(DISK_IMAGE), Path::new(&data.disk_image));
+            }
+        }
+    }
+
+    #[test]
+    fn the_synchronous_volumes_of_a_release_are_listed_with_their_disks() {
+        for (machine, current, standby) in [("k1", 4, 1), ("k2", 1, 4)] {
+            let dir = golden().join("0.5.0/synchronous").join(machine);
+            let listed = read(&dir, machine, |warning| panic!("{warning}"));
+            let count = |role| listed.iter().filter(|data| data.role == role).count();
+            assert_eq!([count(Role::Current), count(Role::Standby)], [current, standby], "{machine}");
+            let kept = quorate_agent::volumes::kept(&dir);
+            for data in &listed {
+                let mut disks = kept.iter().filter_map(|one| one.dir.as_ref());
+                let disk = disks.find(|dir| Path::new(&data.path).starts_with(dir)).unwrap();
+                assert_eq!(disk.join(SYNCHRONOUS_IMAGE), Path::new(&data.disk_image));
+            }
         }
     }
 

@@ -18,6 +18,8 @@ const STABLE_LISTINGS: [(&str, &str); 5] = [
     ("volume ls", "volumes"),
     ("quota ls", "quotas"),
 ];
+/// These made other jobs of a Compose file than this build does, and stored no fingerprints that would keep them.
+const EARLIER_CONVERTERS: [&str; 2] = ["0.2.0", "0.3.0"];
 
 pub(super) fn golden(release: &str) -> String {
     format!("{}/../../chaos/golden/{release}", env!("CARGO_MANIFEST_DIR"))
@@ -104,14 +106,35 @@ fn assert_objects_are_listed(released: &Released) {
     assert!(includes(&actual, &expected), "the open deployment:\n{expected}\n{actual}");
 }
 
+/// Checks that `up` accepts the file, and would create and remove no job.
+pub(super) fn assert_stack_keeps_its_jobs(released: &Released, file: &str) {
+    let plan = released.json(&["compose", "up", "--dry-run", "-f", file]);
+    let changes = plan["changes"].as_array().unwrap();
+    let jobs: Vec<&Value> = changes.iter().filter(|change| change["kind"] == "job").collect();
+    assert!(!jobs.is_empty(), "{file}: {plan}");
+    for job in jobs {
+        let action = job["action"].as_str();
+        assert!(matches!(action, Some("STACK_ACTION_UNCHANGED" | "STACK_ACTION_UPDATE")), "{file}: {job}");
+    }
+}
+
 /// Applies every file again. A file that converts to another spec than it did would give its job a new version.
-pub(super) fn assert_files_are_unchanged(release: &str, released: &Released) {
+fn assert_files_are_unchanged(release: &str, released: &Released) {
     let golden = golden(release);
     succeed(&mut released.client(&["run", "-d", &format!("{golden}/jobs")]));
     for project in ["shop", "every-key"] {
         let file = format!("{golden}/compose/{project}/compose.yaml");
-        succeed(&mut released.client(&["compose", "up", "-d", "-f", &file]));
+        if EARLIER_CONVERTERS.contains(&release) {
+            assert_stack_keeps_its_jobs(released, &file);
+        } else {
+            succeed(&mut released.client(&["compose", "up", "-d", "-f", &file]));
+        }
     }
+    assert_jobs_are_unchanged(released);
+}
+
+/// Checks that each job has the version and the spec that the release listed.
+pub(super) fn assert_jobs_are_unchanged(released: &Released) {
     let [expected, actual] = listings(released, "job ls", "jobs");
     for job in expected.iter().filter(|job| !is_transient_run(&job["name"])) {
         let now =
@@ -232,6 +255,7 @@ macro_rules! tests_of {
     ($release:expr) => {
         tests_of!(
             $release,
+            clusters,
             the_log_and_the_backup_give_the_state_that_the_release_had,
             a_manager_opens_its_data_directory_and_reapplying_changes_nothing,
             a_backup_is_restored_completely,
@@ -240,11 +264,11 @@ macro_rules! tests_of {
             the_contexts_files_are_read
         );
     };
-    ($release:expr, $($check:ident),+) => {
+    ($release:expr, $module:ident, $($check:ident),+) => {
         $(
             #[test]
             fn $check() {
-                super::clusters::$check($release);
+                super::$module::$check($release);
             }
         )+
     };

@@ -1,9 +1,9 @@
 //! The data of release 0.3.0.
 
 use super::clusters::{
-    MTLS, PLAINTEXT, assert_files_are_unchanged, assert_kinds_are_stored, golden, listings, tests_of, unpack,
+    MTLS, PLAINTEXT, assert_kinds_are_stored, assert_stack_keeps_its_jobs, golden, listings, tests_of, unpack,
 };
-use super::{assert_unmodified, includes, succeed};
+use super::{assert_unmodified, includes};
 
 const RELEASE: &str = "0.3.0";
 
@@ -44,13 +44,11 @@ fn policies_and_alerts_are_listed_as_they_were() {
     }
 }
 
-/// Only root can unpack the project with its owners, which are part of the files' version.
 #[test]
-fn unchanged_project_files_change_no_job_as_root() {
+fn a_stack_with_project_files_can_be_deployed_again() {
     for cluster in [MTLS, PLAINTEXT] {
         let mut released = unpack(RELEASE, cluster);
         released.start_manager("manager");
-        succeed(&mut released.client(&["compose", "up", "-d", "-f", "site/compose.yaml"]));
-        assert_files_are_unchanged(RELEASE, &released);
+        assert_stack_keeps_its_jobs(&released, "site/compose.yaml");
     }
 }

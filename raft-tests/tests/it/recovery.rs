@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::Rng;
 use quorate_base::time::Timestamp;
-use quorate_model::{Epoch, Revision};
+use quorate_model::{ClusterVersion, Epoch, Revision};
 use quorate_pki::{EndpointError, Security};
 use quorate_raft::{
     Backup, ChangeOptions, FatalError, MemberChange, MembershipError, NewEpoch, OfflineStore, RecoveryError,
@@ -263,7 +263,11 @@ async fn a_backup_begins_a_cluster_of_three_with_the_same_state() {
     let new = restore(backup, target.clone(), NOW, &mut Rng::seeded(3)).await.unwrap();
     assert_eq!(new.others, ["m2", "m3"]);
     assert_eq!((Some(new.cluster), new.epoch), (saved.cluster(), Epoch(1_800_000_000)));
-    for n in 0..3 {
+    cluster.start(0).await;
+    let members = || Some(cluster.node(0).status().members).filter(|members| members.len() == 3);
+    let members = eventually("it lists the others", members).await;
+    assert!(members.iter().all(|member| member.supports >= ClusterVersion::FLOOR), "none holds up the raise");
+    for n in 1..3 {
         cluster.start(n).await;
     }
     three_vote(&cluster).await;

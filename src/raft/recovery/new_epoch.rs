@@ -176,7 +176,10 @@ async fn begin(
         others: others.values().map(|peer| peer.name.clone()).collect(),
         kept: None,
     };
-    let peers: BTreeMap<u64, Peer> = others.into_iter().chain([(id, me)]).collect();
+    // The others must join again, which none below the floor can. So an old state is raised, and served, without them.
+    let supports = state.settings().version.max(ClusterVersion::FLOOR).0;
+    let awaited = |(id, peer): (u64, Peer)| (id, Peer { supports, ..peer });
+    let peers: BTreeMap<u64, Peer> = others.into_iter().map(awaited).chain([(id, me)]).collect();
     let members = Membership::new(vec![[id].into()], peers);
     let members = members.map_err(|e| StorageError::damaged("the list of members", e.to_string()))?;
     let last = log_id(term.0, revision.0);

@@ -14,17 +14,16 @@ pub fn check_managers_support<'a>(
     managers: impl IntoIterator<Item = (&'a str, ClusterVersion)>,
 ) -> Result<(), ApiError> {
     let needs = spec.required_version();
-    let (mut outdated, versions): (Vec<&str>, Vec<ClusterVersion>) =
-        managers.into_iter().filter(|(_, supports)| *supports < needs).unzip();
+    let mut outdated: Vec<&str> =
+        managers.into_iter().filter(|(_, supports)| *supports < needs).map(|(name, _)| name).collect();
     if needs <= cluster || outdated.is_empty() {
         return Ok(());
     }
     outdated.sort_unstable();
     let noun = if outdated.len() == 1 { "manager" } else { "managers" };
-    // After a restore, managers that have not rejoined have version 0 and may be gone for good.
-    let action = if versions.contains(&ClusterVersion(0)) { "upgrade or remove" } else { "upgrade" };
+    // After a restore, a manager that has not rejoined may be gone for good.
     let message = format!(
-        "job {}/{} needs cluster version {needs} for {}, but the cluster is at version {cluster}: {action} {noun} {}",
+        "job {}/{} needs cluster version {needs} for {}, but the cluster is at version {cluster}: upgrade or remove {noun} {}",
         spec.namespace,
         spec.name,
         spec.newest_fields(),

@@ -22,7 +22,7 @@ use crate::{
     writes::{apply, reason, service},
 };
 
-/// Starts manager m1 on a log below the floor, with a member m2 that has never joined, as after a restore.
+/// Starts manager m1 on a log below the floor, with a member m2 that has never joined.
 async fn with_absent_member() -> Cluster {
     let mut cluster = Cluster::prepare(1).await;
     let mut rng = Rng::seeded(1);

@@ -64,5 +64,8 @@ fn the_version_error_names_the_managers_to_upgrade() {
         check_managers_support(&spec, older, [("m3", older), ("m2", floor), ("m1", older)]).unwrap_err();
     assert_eq!(error.reason, Reason::ClusterTooOld);
     assert!(error.message.starts_with("job default/options needs cluster version 5"), "{error:?}");
-    assert!(error.message.ends_with("but the cluster is at version 4: upgrade managers m1, m3"), "{error:?}");
+    assert!(
+        error.message.ends_with("but the cluster is at version 4: upgrade or remove managers m1, m3"),
+        "{error:?}"
+    );
 }

@@ -145,33 +145,17 @@ unpack_tool() {
     rm -rf "$work"
 }
 
-# Without enough memory for link-time optimization, the kernel would kill the compiler at the end of a long build.
-fit_release_to_memory() {
-    # A computer with 8 GiB reports a little less.
-    local needed_kib=$((7500 * 1024))
-    local kib limit
-    kib=$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)
-    limit=$(cat /sys/fs/cgroup/memory.max 2>/dev/null || echo max)
-    if [[ $limit != max ]] && ((limit / 1024 < kib)); then kib=$((limit / 1024)); fi
-    if [[ -z ${CARGO_PROFILE_RELEASE_LTO:-} ]] && ((kib < needed_kib)); then
-        say "with less than 8 GiB of memory, the executable is built without link-time optimization, and is larger"
-        export CARGO_PROFILE_RELEASE_LTO=false
-    fi
-}
-
 # Optimised builds of quorate and chaos, for drills and benchmarks.
 build_release() {
     need_toolchain
-    fit_release_to_memory
     (cd "$ROOT" && cargo build --release --locked -p quorate -p quorate-chaos)
 }
 
-# Unoptimised builds, for the demo. They are separate, so that quorate has the same features as with the README's
-# `cargo install`, and either of the two finds it compiled by the other.
+# Unoptimised builds, for the demo. The README's `cargo install` finds quorate compiled as long as chaos asks for no further
+# feature of a shared dependency, which the `readme` stage checks.
 build_quick() {
     need_toolchain
-    (cd "$ROOT" && cargo build --profile quick --locked -p quorate --no-default-features --features server)
-    (cd "$ROOT" && cargo build --profile quick --locked -p quorate-chaos)
+    (cd "$ROOT" && cargo build --profile quick --locked -p quorate -p quorate-chaos --no-default-features --features quorate/server)
 }
 
 # Runs the harness. CHAOS and QUORATE override the release builds.

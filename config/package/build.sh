@@ -61,7 +61,6 @@ if [[ -n $prebuilt ]] || is_native; then
     need_programs
     quorate=$QUORATE
 else
-    fit_release_to_memory
     cross_build release
     quorate=$TARGET/$TRIPLE/release/quorate
 fi

@@ -1,5 +1,6 @@
 //! One method per call of the API.
 
+use futures::future::BoxFuture;
 use quorate_wire::api;
 use quorate_wire::api::admin_service_client::AdminServiceClient;
 use quorate_wire::api::audit_service_client::AuditServiceClient;
@@ -36,6 +37,7 @@ use crate::{Client, ClientError};
 /// The maximum size of a response: a full page of jobs with large specs.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
+// The futures are boxed, so that each call is compiled here and not again in every crate that makes it.
 macro_rules! calls {
     ($($(#[$doc:meta])* $kind:ident $name:ident($request:ident) -> $response:ident, $service:ident;)+) => {
         impl Client {
@@ -44,12 +46,14 @@ macro_rules! calls {
                 ///
                 /// # Errors
                 /// [`ClientError`], after all retries that make sense within the deadline.
-                pub async fn $name(&self, request: api::$request) -> Result<api::$response, ClientError> {
-                    let request = calls!(@prepare $kind self request);
-                    self.call(stringify!($name), Kind::$kind, request, |channel, request| async move {
-                        $service::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).$name(request).await
+                pub fn $name(&self, request: api::$request) -> BoxFuture<'_, Result<api::$response, ClientError>> {
+                    Box::pin(async move {
+                        let request = calls!(@prepare $kind self request);
+                        self.call(stringify!($name), Kind::$kind, request, |channel, request| async move {
+                            $service::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).$name(request).await
+                        })
+                        .await
                     })
-                    .await
                 }
             )+
         }
@@ -243,7 +247,7 @@ macro_rules! calls {
 }
 
 /// What all requests have in common.
-pub(crate) trait ApiRequest: Clone {
+pub(crate) trait ApiRequest: Send + Sync {
     /// The request id of a write.
     fn request_id(&self) -> Option<&str> {
         None

@@ -1,10 +1,12 @@
 //! The client and its retry loop.
 
+use std::any::Any;
 use std::future::Future;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_base::sync::lock;
 use quorate_base::{Backoff, Clock, Mono, RequestId, RequestIds, Rng};
 use quorate_model::TraceContext;
@@ -13,7 +15,7 @@ use quorate_pki::access_token::{AccessToken, TokenError};
 use quorate_wire::api::ListManagersRequest;
 use quorate_wire::api::cluster_service_client::ClusterServiceClient;
 use quorate_wire::common::{Consistency, ReadOptions, ResponseMeta};
-use quorate_wire::status::{Reason, Retry};
+use quorate_wire::status::{ApiError, Reason, Retry};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -78,7 +80,7 @@ const RELAY: Duration = Duration::from_secs(8);
 const SIMULATION: Duration = Duration::from_secs(8);
 
 /// How much longer than usual a manager may take, because it waits for another machine or has much to compute.
-fn extra_time(request: &impl ApiRequest) -> Duration {
+fn extra_time(request: &dyn ApiRequest) -> Duration {
     let registry = if request.asks_registry() { REGISTRY } else { Duration::ZERO };
     let target = if request.reads_backups() { BACKUP_TARGET } else { Duration::ZERO };
     let provider = if request.asks_dns_provider() { DNS_PROVIDER } else { Duration::ZERO };
@@ -117,6 +119,16 @@ impl Kind {
     const fn is_open(self) -> bool {
         matches!(self, Self::Stream | Self::Download)
     }
+}
+
+/// One attempt of any call.
+type Sent = BoxFuture<'static, Result<Box<dyn ApiResponse>, Status>>;
+/// Starts an attempt, given its metadata.
+type Sender<'a> = &'a (dyn Fn(Channel, Request<()>) -> Sent + Sync);
+
+fn wrong_type() -> ClientError {
+    let error = Box::new(ApiError::new(Reason::Internal, "a response was decoded as another type"));
+    ClientError::Api { error, endpoint: String::new(), request_id: None }
 }
 
 /// A client for one cluster. Clones share connections and discovered state.
@@ -271,13 +283,39 @@ impl Client {
         name: &'static str,
         kind: Kind,
         request: Q,
-        send: impl Fn(Channel, Request<Q>) -> F,
+        send: impl Fn(Channel, Request<Q>) -> F + Sync,
     ) -> Result<A, ClientError>
     where
-        Q: ApiRequest,
+        Q: ApiRequest + Clone,
         A: ApiResponse,
-        F: Future<Output = Result<Response<A>, Status>>,
+        F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
     {
+        let send = |channel, head: Request<()>| -> Sent {
+            let sent = send(channel, head.map(|()| request.clone()));
+            Box::pin(async move { Ok(Box::new(sent.await?.into_inner()) as Box<dyn ApiResponse>) })
+        };
+        let reply: Box<dyn Any> = self.boxed_retry(name, kind, &request, &send).await?;
+        reply.downcast().map(|reply| *reply).map_err(|_| wrong_type())
+    }
+
+    /// Boxed and not generic, so that the loop is compiled once for all calls.
+    fn boxed_retry<'a>(
+        &'a self,
+        name: &'static str,
+        kind: Kind,
+        request: &'a dyn ApiRequest,
+        send: Sender<'a>,
+    ) -> BoxFuture<'a, Result<Box<dyn ApiResponse>, ClientError>> {
+        Box::pin(self.retry(name, kind, request, send))
+    }
+
+    async fn retry(
+        &self,
+        name: &'static str,
+        kind: Kind,
+        request: &dyn ApiRequest,
+        send: Sender<'_>,
+    ) -> Result<Box<dyn ApiResponse>, ClientError> {
         let clock = &self.shared.clock;
         let start = clock.monotonic();
         let deadline = start.saturating_add(self.options.deadline);
@@ -290,14 +328,14 @@ impl Client {
             let address = next.candidate.address;
             let began = clock.monotonic();
             let budget = attempts.budget(&address, began);
-            let message = self.message(request.clone());
+            let message = self.message(());
             let left = deadline.since(began).saturating_sub(budget);
-            let more = extra_time(&request).min(left);
+            let more = extra_time(request).min(left);
             let channel = next.candidate.channel;
-            let failure = match once(self, &send, channel.clone(), message, (budget, more), kind, check).await
+            let failure = match once(self, send, channel.clone(), message, (budget, more), kind, check).await
             {
                 Ok(reply) => {
-                    self.learn(&address, &reply, clock.monotonic().since(began));
+                    self.learn(&address, &*reply, clock.monotonic().since(began));
                     let limit = deadline.since(clock.monotonic());
                     match kind {
                         Kind::Stream => self.discover_managers(channel, limit).await,
@@ -351,7 +389,7 @@ impl Client {
     }
 
     /// Updates the known managers and the session from a response.
-    pub(crate) fn learn<A: ApiResponse>(&self, address: &str, reply: &A, latency: Duration) {
+    fn learn(&self, address: &str, reply: &dyn ApiResponse, latency: Duration) {
         let set = &self.shared.set;
         set.succeeded(address, latency);
         for manager in reply.managers() {
@@ -441,7 +479,7 @@ impl Client {
 /// What is known about a write's outcome across all attempts.
 #[derive(Default)]
 struct Progress {
-    last: Option<Box<quorate_wire::status::ApiError>>,
+    last: Option<Box<ApiError>>,
     maybe_done: bool,
 }
 
@@ -460,23 +498,19 @@ impl Progress {
 
 /// Makes one attempt and sends its timeout to the server. A manager that passes a health probe once `budget` is
 /// spent gets `more` time.
-async fn once<Q, A, F>(
+async fn once(
     client: &Client,
-    send: &impl Fn(Channel, Request<Q>) -> F,
+    send: Sender<'_>,
     channel: Channel,
-    mut request: Request<Q>,
+    mut request: Request<()>,
     (budget, more): (Duration, Duration),
     kind: Kind,
     check: Check,
-) -> Result<A, Failure>
-where
-    F: Future<Output = Result<Response<A>, Status>>,
-{
+) -> Result<Box<dyn ApiResponse>, Failure> {
     if !kind.is_open() {
         request.set_timeout(budget.saturating_add(more));
     }
-    let mut call =
-        Box::pin(client.above_floor(channel.clone(), check, Box::pin(send(channel.clone(), request))));
+    let mut call = Box::pin(client.above_floor(channel.clone(), check, send(channel.clone(), request)));
     // tonic's timer starts only once connected. This one also covers connecting.
     let mut reply = tokio::time::timeout(budget, &mut call).await;
     if reply.is_err() && !more.is_zero() {
@@ -488,7 +522,7 @@ where
         }
     }
     match reply {
-        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(status)) => Err(Failure::of(status)),
         Err(_) => Err(Failure::Lost("request timed out".to_owned())),
     }

@@ -1,11 +1,13 @@
 //! Cluster information carried by responses.
 
+use std::any::Any;
+
 use quorate_wire::api;
 use quorate_wire::common::ResponseMeta;
 use tonic::Streaming;
 
 /// A response from which the client can learn about the cluster.
-pub(crate) trait ApiResponse {
+pub(crate) trait ApiResponse: Any + Send {
     /// The response metadata.
     fn meta(&self) -> Option<&ResponseMeta>;
 
@@ -192,7 +194,7 @@ responses!(
 );
 
 /// A stream carries its metadata in its messages.
-impl<T> ApiResponse for Streaming<T> {
+impl<T: 'static> ApiResponse for Streaming<T> {
     fn meta(&self) -> Option<&ResponseMeta> {
         None
     }

@@ -1,5 +1,6 @@
 //! A provider's API. The library's `set_rrset` is not used: for several providers it deletes before it adds.
 
+pub(crate) mod accounts;
 mod cloudflare;
 mod directory;
 mod google;

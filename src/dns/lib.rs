@@ -1,7 +1,10 @@
 //! Reads and changes the records of a DNS zone, by RFC 2136 or a provider's API.
 
+#![cfg_attr(not(feature = "hosted"), allow(dead_code, reason = "the default build shows what nothing uses"))]
+
 mod credentials;
 mod exchange;
+#[cfg(feature = "hosted")]
 mod hosted;
 mod limits;
 pub mod ownership;

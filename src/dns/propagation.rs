@@ -42,6 +42,7 @@ pub(crate) async fn wait(backend: &Backend, origin: &str, name: &str, value: &st
 async fn wait_for_all(backend: &Backend, origin: &str, name: &str, value: &str) -> bool {
     let (servers, margin) = match backend {
         Backend::Rfc2136(primary) => (secondaries(primary, origin).await, Duration::ZERO),
+        #[cfg(feature = "hosted")]
         Backend::Hosted(_) => match delegation(origin).await {
             Some(servers) => (servers, ANYCAST_WAIT),
             None => (Vec::new(), BLIND_WAIT),

@@ -100,6 +100,7 @@ impl Zone {
     pub async fn apply(&self, change: &Change) -> Result<(), Error> {
         let request = match &self.backend {
             Backend::Rfc2136(primary) => primary.apply(&self.origin, change, self.ttl).boxed(),
+            #[cfg(feature = "hosted")]
             Backend::Hosted(api) => api.apply(&self.origin, change, self.ttl),
         };
         self.guarded(request).await
@@ -149,6 +150,7 @@ impl Zone {
     async fn list(&self, name: &str, kind: Kind) -> Result<Vec<String>, Error> {
         let request = match &self.backend {
             Backend::Rfc2136(primary) => primary.list(name, kind).boxed(),
+            #[cfg(feature = "hosted")]
             Backend::Hosted(api) => api.list(&self.origin, name, kind),
         };
         self.guarded(request).await

@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
 use quorate_base::sync::lock;
-use quorate_base::{Clock, ClusterId, Rng, TaskGroup, TaskKind};
+use quorate_base::{Clock, ClusterId, Opaque, Rng, TaskGroup, TaskKind};
 use quorate_model::{ClusterVersion, RaftId, Revision, Term};
 use quorate_pki::Security;
 use quorate_state::{Envelope, Receipt, Rejection, State};
@@ -57,6 +59,9 @@ const BROKEN_QUEUE: usize = 8;
 
 /// The gRPC service of a node, for the Raft listener.
 pub type RaftServer = RaftServiceServer<Service>;
+
+/// Receives the state before the log is replayed.
+type Watch<'a> = Box<dyn FnOnce(Baseline) + Send + 'a>;
 
 /// The revision and outcome of one envelope.
 pub type Reply = (Revision, Result<Receipt, Rejection>);
@@ -113,12 +118,23 @@ pub struct Identity {
 
 /// A running node. A cheap handle.
 #[derive(Clone)]
-pub struct Node {
+pub struct Node(Opaque<Shared>);
+
+/// What the handles of a [`Node`] share.
+pub struct Shared {
     pub(crate) core: Arc<Core>,
     pub(crate) storage: Storage,
     reads: mpsc::Sender<oneshot::Sender<Result<u64, ReadError>>>,
     incoming: Arc<Incoming>,
     broken: mpsc::Sender<u64>,
+}
+
+impl Deref for Node {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.0
+    }
 }
 
 impl fmt::Debug for Node {
@@ -134,7 +150,7 @@ impl Node {
     /// # Errors
     /// [`StartError`]; nothing runs then.
     pub async fn start(setup: Setup, group: &TaskGroup) -> Result<Node, StartError> {
-        Node::start_watched(setup, group, drop).await.map(|(node, ())| node)
+        Node::start_at(setup, group, Box::new(drop), Clock::system()).await
     }
 
     /// Like [`Node::start`], but calls `watch` before log replay and returns its result. `watch` must not
@@ -142,21 +158,35 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::start`].
-    pub async fn start_watched<T>(
+    pub async fn start_watched<T: Send>(
         setup: Setup,
         group: &TaskGroup,
-        watch: impl FnOnce(Baseline) -> T,
+        watch: impl FnOnce(Baseline) -> T + Send,
     ) -> Result<(Node, T), StartError> {
-        Box::pin(Node::start_at(setup, group, watch, Clock::system())).await
+        let mut watching = None;
+        let watch = Box::new(|baseline| watching = Some(watch(baseline)));
+        let node = Node::start_at(setup, group, watch, Clock::system()).await?;
+        let unwatched = || StartError::Core { reason: "the state was not published".to_owned() };
+        Ok((node, watching.ok_or_else(unwatched)?))
     }
 
-    /// Like [`Node::start_watched`], with a custom clock.
-    pub(crate) async fn start_at<T>(
+    /// Starts with a custom clock. An `async fn` is compiled in the crate that awaits it, so without the box every such
+    /// crate would compile all of openraft.
+    pub(crate) fn start_at<'a>(
+        setup: Setup,
+        group: &'a TaskGroup,
+        watch: Watch<'a>,
+        clock: Clock,
+    ) -> BoxFuture<'a, Result<Node, StartError>> {
+        Box::pin(Node::assemble(setup, group, watch, clock))
+    }
+
+    async fn assemble(
         setup: Setup,
         group: &TaskGroup,
-        watch: impl FnOnce(Baseline) -> T,
+        watch: Watch<'_>,
         clock: Clock,
-    ) -> Result<(Node, T), StartError> {
+    ) -> Result<Node, StartError> {
         let Setup { opened, addr, advertised, managers, join, config, security, mut rng } = setup;
         let Opened { storage, recovered, rolled_back, .. } = opened;
         let header = storage.header.get();
@@ -188,7 +218,7 @@ impl Node {
         let machine = blocking("quorate-snap", move || StateMachine::open(snapshots, queue)).await?;
         let machine = machine.reading_from(log.clone());
         let published = machine.published();
-        let watching = watch(published.baseline());
+        watch(published.baseline());
         let peers = Arc::new(Peers::new(security, storage.header.clone(), peer.addr.clone(), witness));
         let peer_clocks = Arc::<Mutex<PeerClocks>>::default();
         let network = Network {
@@ -224,13 +254,13 @@ impl Node {
         let core = Arc::new(Core::new(parts));
         let (reads, queue) = mpsc::channel(batch::MAX_BATCH);
         let (broken, streams) = mpsc::channel(BROKEN_QUEUE);
-        let node = Node { core, storage, reads, incoming: Arc::default(), broken };
+        let node = Node(Opaque::new(Shared { core, storage, reads, incoming: Arc::default(), broken }));
         node.spawn_tasks(group, queue, rng);
         group.spawn(TaskKind::critical("raft-failover"), fast_failover::watch(node.core.clone(), streams));
         group.spawn(TaskKind::critical("raft-watchdog"), watchdog::watch(node.clone()));
         group.spawn(TaskKind::best_effort("raft-peer-status"), peer_status::run(node.clone()));
         group.spawn(TaskKind::critical("raft-rollback"), rollback::run(node.core.clone(), rolled_back));
-        Ok((node, watching))
+        Ok(node)
     }
 
     fn spawn_tasks(&self, group: &TaskGroup, queue: mpsc::Receiver<Reader>, mut rng: Rng) {

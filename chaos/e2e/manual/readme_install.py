@@ -12,9 +12,11 @@ def main() -> None:
     scripts = re.findall(r"^```sh\n(.*?)^```$", README["try-it"], re.MULTILINE | re.DOTALL)
     expect(scripts, 'the README has no `sh` block under "Try it"')
     for script in scripts:
-        status = subprocess.run(["sh", "-exc", script], cwd=ROOT, check=False).returncode
-        expect(status == 0, f"this block of the README exited with {status}:\n{script}")
-    passed("the README's command installs Quorate")
+        result = subprocess.run(["sh", "-exc", script], cwd=ROOT, check=False, stderr=subprocess.PIPE, text=True)
+        output = result.stderr
+        expect(result.returncode == 0, f"this block of the README exited with {result.returncode}:\n{output}")
+        expect("Compiling" not in output, f"the demo's build left something to compile; see build_quick:\n{output}")
+    passed("the README's command installs Quorate, and compiles nothing after the demo")
 
 
 if __name__ == "__main__":

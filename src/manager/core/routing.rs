@@ -1,12 +1,13 @@
 //! Request routing. Followers forward writes to the leader, for at most one hop.
 
 use std::{
+    any::Any,
     collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use quorate_base::{
     sync::lock,
     time::{Mono, format_duration},
@@ -61,6 +62,20 @@ pub(crate) struct LeaderConnection {
     pub(crate) channel: Channel,
     /// Leadership changes.
     pub(crate) leadership: watch::Receiver<Leadership>,
+}
+
+type AnyMessage = Box<dyn Any + Send>;
+type Attempt<'f> = BoxFuture<'f, Result<Response<AnyMessage>, Status>>;
+
+/// A write of any type.
+#[derive(Clone, Copy)]
+struct Write<'a, 'f> {
+    body: &'a dyn LeaderRequest,
+    /// Whether another manager has forwarded it.
+    forwarded: bool,
+    local: &'a (dyn Fn() -> Attempt<'f> + Sync),
+    /// Sends it with the given metadata.
+    forward: &'a (dyn Fn(Channel, Request<()>) -> Attempt<'f> + Sync),
 }
 
 /// Where a write can be done.
@@ -194,14 +209,36 @@ impl Router {
         forward: F,
     ) -> Result<Response<A>, Status>
     where
-        Q: LeaderRequest,
-        L: Fn(Q) -> LF,
-        LF: Future<Output = Result<A, ApiError>>,
-        F: Fn(Channel, Request<Q>) -> FF,
-        FF: Future<Output = Result<Response<A>, Status>>,
+        Q: LeaderRequest + Clone,
+        A: Send + 'static,
+        L: Fn(Q) -> LF + Sync,
+        LF: Future<Output = Result<A, ApiError>> + Send,
+        F: Fn(Channel, Request<Q>) -> FF + Sync,
+        FF: Future<Output = Result<Response<A>, Status>> + Send,
     {
         let forwarded = request.metadata().contains_key(FORWARDED_BY);
         let body = request.into_inner();
+        let local = || -> Attempt<'_> {
+            let response = local(body.clone());
+            Box::pin(async move { Ok(Response::new(Box::new(response.await?) as AnyMessage)) })
+        };
+        let forward = |channel, head: Request<()>| -> Attempt<'_> {
+            let response = forward(channel, head.map(|()| body.clone()));
+            Box::pin(async move { Ok(response.await?.map(|message| Box::new(message) as AnyMessage)) })
+        };
+        let write = Write { body: &body, forwarded, local: &local, forward: &forward };
+        let (metadata, message, extensions) = self.boxed_write(write).await?.into_parts();
+        let message = message.downcast().map_err(|_| Status::internal("a write returned another type"))?;
+        Ok(Response::from_parts(metadata, *message, extensions))
+    }
+
+    /// Boxed and not generic, so that the routing is compiled once for all writes.
+    fn boxed_write<'a, 'f: 'a>(&'a self, write: Write<'a, 'f>) -> Attempt<'a> {
+        Box::pin(self.route_write(write))
+    }
+
+    async fn route_write(&self, write: Write<'_, '_>) -> Result<Response<AnyMessage>, Status> {
+        let Write { body, forwarded, local, .. } = write;
         let give_up = self.core.clock.monotonic().saturating_add(self.core.cluster_wait(RETRY_WINDOW));
         let mut leadership = self.core.node.leadership();
         // An unknown outcome must still be reported when later attempts have no effect.
@@ -210,7 +247,7 @@ impl Router {
             let mut may_retry_here = true;
             let result = match self.route(&mut leadership, give_up).await {
                 Ok(Route::Local) => match self.audit_start().await {
-                    Ok(()) => local(body.clone()).await.map(Response::new).map_err(Status::from),
+                    Ok(()) => local().await,
                     Err(error) => Err(error.into()),
                 },
                 Ok(Route::Remote { name, .. }) if forwarded => {
@@ -218,9 +255,7 @@ impl Router {
                     may_retry_here = false;
                     Err(self.second_hop(&name).into())
                 }
-                Ok(Route::Remote { name, address }) => {
-                    self.forward_to_leader(&name, &address, body.clone(), &forward).await
-                }
+                Ok(Route::Remote { name, address }) => self.forward_to_leader(&name, &address, write).await,
                 Err(no_leader) => Err(no_leader),
             };
             let status = match result {
@@ -332,23 +367,18 @@ impl Router {
         .after(RETRY_AFTER)
     }
 
-    async fn forward_to_leader<Q: LeaderRequest, A, F, FF>(
+    async fn forward_to_leader(
         &self,
         name: &str,
         address: &str,
-        body: Q,
-        forward: &F,
-    ) -> Result<Response<A>, Status>
-    where
-        F: Fn(Channel, Request<Q>) -> FF,
-        FF: Future<Output = Result<Response<A>, Status>>,
-    {
+        Write { body, forward, .. }: Write<'_, '_>,
+    ) -> Result<Response<AnyMessage>, Status> {
         let channel = self.channel(address).await.map_err(|why| {
             metrics::api_forwarded("unreachable", 1);
             self.unreachable(name, address, &why)
         })?;
         let may_depose = body.may_depose();
-        let mut request = self.forwarded(body);
+        let mut request = self.forwarded(());
         let wait = self.core.cluster_wait(FORWARD_DEADLINE);
         request.set_timeout(wait);
         let call = tokio::time::timeout(wait, forward(channel, request))

@@ -1,7 +1,7 @@
 //! What the router must know about a request to forward it to the leader, and to retry it.
 
 /// A request that only the leader can serve.
-pub(crate) trait LeaderRequest: Clone {
+pub(crate) trait LeaderRequest: Send + Sync {
     /// The request ID, or an empty string if there is none.
     fn request_id(&self) -> &str {
         ""

@@ -16,6 +16,9 @@ use crate::render::style::Color;
 use crate::render::table::{self, Column, Layout};
 use crate::render::terminal::{is_unsafe, sanitize};
 
+/// A trait object, so that each message's serializer is compiled once and not for every format.
+type Document<'a> = dyn erased_serde::Serialize + 'a;
+
 /// How results are printed.
 pub(crate) struct Printer {
     output: Output,
@@ -91,7 +94,7 @@ impl Printer {
     }
 
     /// Prints a document. Table formats fall back to JSON.
-    pub(crate) fn document<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
+    pub(crate) fn document(&self, value: &Document<'_>) -> Result<(), Failure> {
         let text = document(&self.output, value);
         print_unredacted(&text.map_err(|why| match self.output {
             Output::Template(_) => {
@@ -125,7 +128,7 @@ impl Printer {
 }
 
 /// Serializes `value`. Table formats fall back to JSON.
-pub(crate) fn document<T: Serialize>(output: &Output, value: &T) -> Result<String, String> {
+pub(crate) fn document(output: &Output, value: &Document<'_>) -> Result<String, String> {
     if !redact::is_active() {
         return serialize(output, value);
     }
@@ -134,7 +137,7 @@ pub(crate) fn document<T: Serialize>(output: &Output, value: &T) -> Result<Strin
     serialize(output, &value)
 }
 
-fn serialize<T: Serialize>(output: &Output, value: &T) -> Result<String, String> {
+fn serialize(output: &Output, value: &Document<'_>) -> Result<String, String> {
     let json = |error: serde_json::Error| error.to_string();
     match output {
         Output::Yaml => {
@@ -146,7 +149,7 @@ fn serialize<T: Serialize>(output: &Output, value: &T) -> Result<String, String>
             Ok(format!("---\n{}", text.trim_end()))
         }
         Output::Jsonl => serde_json::to_string(value).map_err(json),
-        Output::Template(template) => template.render(value),
+        Output::Template(template) => template.render(&value),
         _ => serde_json::to_string_pretty(value).map_err(json),
     }
 }

@@ -98,14 +98,18 @@ pub(crate) fn find<'c, T>(columns: &'c [Column<T>], key: &str) -> Result<&'c Col
         ("state", "status") | ("status", "state") => true,
         (key, wanted) => key == wanted,
     };
-    columns.iter().find(same).ok_or_else(|| {
-        let known: Vec<&str> =
-            columns.iter().map(|column| column.key).filter(|key| !key.is_empty()).collect();
-        match did_you_mean(&wanted, known.iter().copied()) {
-            Some(word) => format!("unknown column {key:?}; did you mean {word:?}?"),
-            None => format!("unknown column {key:?}; available columns: {}", known.join(", ")),
-        }
-    })
+    columns
+        .iter()
+        .find(same)
+        .ok_or_else(|| unknown_column(key, columns.iter().map(|column| column.key).collect()))
+}
+
+fn unknown_column(key: &str, mut known: Vec<&str>) -> String {
+    known.retain(|key| !key.is_empty());
+    match did_you_mean(&key.to_lowercase(), known.iter().copied()) {
+        Some(word) => format!("unknown column {key:?}; did you mean {word:?}?"),
+        None => format!("unknown column {key:?}; available columns: {}", known.join(", ")),
+    }
 }
 
 /// A condition on a column: one of the values, or none of them.
@@ -228,7 +232,7 @@ pub(crate) fn draw<T>(
     } else {
         columns.iter().filter(|column| layout.wide || column.keep != Keep::Wide).collect()
     };
-    let mut drawn: Vec<Drawn> = chosen
+    let drawn: Vec<Drawn> = chosen
         .into_iter()
         .map(|column| {
             let cells: Vec<Cell> = rows.iter().map(|row| (column.cell)(row, now)).collect();
@@ -243,6 +247,11 @@ pub(crate) fn draw<T>(
         })
         .filter(|column| named || column.cells.iter().any(|cell| !cell.text.is_empty()))
         .collect();
+    Ok(join(drawn, rows.len(), layout))
+}
+
+/// Fits the columns to the layout, and joins their cells into lines.
+fn join(mut drawn: Vec<Drawn>, rows: usize, layout: &Layout) -> String {
     if let (Some(width), false) = (layout.width, layout.wide) {
         fit(&mut drawn, width);
     }
@@ -250,14 +259,14 @@ pub(crate) fn draw<T>(
     if layout.headings {
         lines.push(line(&drawn, |column| (column.heading.to_owned(), Tint::None), layout.style));
     }
-    for row in 0..rows.len() {
+    for row in 0..rows {
         let cell = |column: &Drawn| {
             let cell = &column.cells[row];
             (truncated(&cell.text, column.width), cell.tint)
         };
         lines.push(line(&drawn, cell, layout.style));
     }
-    Ok(lines.join("\n"))
+    lines.join("\n")
 }
 
 /// `text` in at most `width` terminal cells. A wide character takes two, and a combining one none.

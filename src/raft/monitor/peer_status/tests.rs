@@ -56,7 +56,7 @@ async fn managers(formed: usize, clocks: &[Clock], group: &TaskGroup) -> Vec<Mem
             security: security.clone(),
             rng,
         };
-        let (node, ()) = Node::start_at(setup, group, drop, clocks[at].clone()).await.unwrap();
+        let node = Node::start_at(setup, group, Box::new(drop), clocks[at].clone()).await.unwrap();
         let router = security.server(Profile::Peer).add_service(node.service());
         group.spawn(TaskKind::critical("server"), router.serve_with_incoming(listener.incoming()));
         members.push(Member { node, disk, addr: addrs[at].clone() });

@@ -87,9 +87,9 @@ impl Subject {
 
 /// A request that records an operation.
 pub(in crate::api::stacks) trait OperationRequest:
-    LeaderRequest + prost::Message + 'static
+    LeaderRequest + Clone + prost::Message + 'static
 {
-    type Response: Send + Sync;
+    type Response: Send + Sync + 'static;
     const METHOD: &'static str;
 
     fn subject(&self) -> Result<Subject, ApiError>;

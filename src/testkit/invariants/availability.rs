@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use quorate_model::{Job, JobKind, JobSpec, Node, NodeStatus, Slot, Task, TaskState};
-use quorate_state::{Command, State};
+use quorate_state::{Command, State, pb::intent_operation::Action};
 
 use super::{Invariant, Step, Verdict, ensure};
+use crate::world::intent_action;
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
@@ -24,7 +25,11 @@ fn check(step: &Step<'_>) -> Verdict {
     if observation {
         return Ok(());
     }
-    for job in step.before.jobs().filter(|job| job.status.wants_tasks()) {
+    // A user's `kill` stops a job and its tasks in one entry.
+    let is_order = matches!(intent_action(command), Some(Action::Record(_)));
+    let is_killed =
+        |job: &Job| is_order && step.after.job(job.id).is_some_and(|job| !job.status.wants_tasks());
+    for job in step.before.jobs().filter(|job| job.status.wants_tasks() && !is_killed(job)) {
         // A plan made just before the job was started again.
         let edited = step.journal.last_edit.get(&job.id).copied().max(step.journal.last_maintenance);
         let crossed = matches!(command, Command::SetDesired { .. })

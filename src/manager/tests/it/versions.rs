@@ -51,6 +51,7 @@ async fn with_absent_member() -> Cluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_has_not_rejoined_holds_the_cluster_until_it_is_removed() {
     let cluster = with_absent_member().await;
+    cluster.manager(0).node().leadership().wait_for(|leadership| leadership.me).await.unwrap();
     let advice = "manager m2 has not rejoined: start it";
     until("the status names the member", async || {
         let status = cluster.cluster(0).get_cluster_status(api::GetClusterStatusRequest::default()).await;

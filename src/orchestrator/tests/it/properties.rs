@@ -204,9 +204,10 @@ proptest! {
     fn a_pass_over_what_was_touched_misses_nothing(ops in prop::collection::vec(op(), 0..40)) {
         let mut cluster = Cluster::new(NODES);
         let mut passes = Passes::default();
-        passes.assume_prepared(true);
         let takeover = Takeover { at: cluster.lab.now, revision: cluster.lab.at.index };
         passes.pass(&cluster.lab.state, cluster.lab.now, &[]);
+        // After the first pass, which resets it.
+        passes.assume_prepared(true);
         for op in &ops {
             let waiting = jobs_with_lost_tasks(&cluster.lab.state);
             act(&mut cluster, op);

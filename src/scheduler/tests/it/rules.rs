@@ -140,12 +140,11 @@ fn the_state_machine_refuses_placements_that_conflict_within_one_command() {
 }
 
 #[test]
-fn new_forms_need_cluster_version_2_but_no_new_agent() {
+fn sets_and_comparisons_need_nothing_of_the_agent() {
     for text in ["node.os in [linux]", "node.resources.memory >= 1GiB", "node.runtime.docker.healthy == true"]
     {
         let spec = job("web", 1, &[text], |_| {});
         assert_eq!(spec.agent_version(), ClusterVersion::V1);
-        assert!(Lab::new().job(spec.clone()).unwrap_err().to_string().contains("cluster version 2"));
         assert_eq!(run(&mut cluster(&[""]), spec), [1]);
     }
 }

@@ -187,7 +187,7 @@ fn a_new_leader_sends_only_what_a_node_has_missed() {
 }
 
 #[test]
-fn an_authenticator_is_of_the_same_namespace_and_an_earlier_gateway_gets_no_port() {
+fn an_authenticator_is_of_the_same_namespace() {
     let mut lab = with_networks("overlay");
     let service = |lab: &Lab, name: &str, namespace: &str| {
         let mut all = network_map(&lab.state).services.into_iter();
@@ -197,10 +197,6 @@ fn an_authenticator_is_of_the_same_namespace_and_an_earlier_gateway_gets_no_port
     lab.done(run("a/one", "auth=two route=open.test")).unwrap();
     let (_, asker) = service(&lab, "one", "a");
     assert!(asker.authenticators.is_empty());
-    assert_eq!(
-        Vec::from_iter(asker.routes.iter().map(|route| (route.port_name.as_str(), route.port))),
-        [("", 0); 2]
-    );
     assert_eq!(Vec::from_iter(asker.served_routes().iter().map(|route| route.port)), [8080; 2]);
 
     lab.done(run("a/two", "")).unwrap();

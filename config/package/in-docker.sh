@@ -25,7 +25,7 @@ docker run --rm --init \
     --volume quorate-build:/build \
     --volume quorate-crates:/usr/local/cargo/registry \
     --env CARGO_TARGET_DIR=/build \
-    --env ARCH --env REVISION --env MAINTAINER --env SOURCE_DATE_EPOCH --env CARGO_BUILD_JOBS --env CARGO_PROFILE_RELEASE_LTO \
+    --env ARCH --env REVISION --env MAINTAINER --env SOURCE_DATE_EPOCH --env CARGO_BUILD_JOBS \
     --env TINI_KILL_PROCESS_GROUP=1 \
     "${BUILD_IMAGE:-rust:$rust-bookworm}" \
     bash -euo pipefail -c '/source/config/package/build.sh /dist | xargs -r chown --reference=/dist'

@@ -87,6 +87,10 @@ impl Client {
 
 /// The cluster version alone does not tell: a new or restored cluster is below the floor until its leader has raised it.
 fn has_old_manager(status: &GetRaftStatusResponse) -> bool {
+    // Such a manager holds the call itself, and knows whether a member is old or only absent.
+    if ClusterVersion(status.follows_version) > ClusterVersion::FLOOR {
+        return false;
+    }
     // A manager that was just upgraded is listed with its former version.
     let is_outdated = |member: &RaftMember| {
         member.raft_id == status.raft_id && member.binary_version != status.binary_version

@@ -206,9 +206,9 @@ catalogue! {
     /// Another live agent already uses this node name. Metadata: node.
     NodeNameTaken "NODE_NAME_TAKEN" AlreadyExists Never 7
         ["give this agent a unique node name", "quorate node inspect {node}    show the node that has this name"];
-    /// The request uses an operation or spec field that some managers do not support. Metadata: needs, version.
+    /// A machine runs a release before the floor, or some managers do not support the request. Metadata: needs, version.
     ClusterTooOld "CLUSTER_TOO_OLD" FailedPrecondition CallerReReads 1
-        ["upgrade every manager, then retry; the cluster version advances automatically",
+        ["upgrade the machines as the message says, then retry; the cluster version advances automatically",
          "quorate raft status    show which managers need upgrading"];
     /// The peer belongs to a different cluster. Metadata: cluster.
     WrongCluster "WRONG_CLUSTER" FailedPrecondition Never 1

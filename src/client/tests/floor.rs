@@ -58,7 +58,8 @@ async fn a_cluster_whose_version_is_about_to_rise_is_not_refused() {
     let fake = Fake::start(&group).await;
     let client = client(&[&fake.address], options());
     let just_upgraded = GetRaftStatusResponse { binary_version: "0.6.0".to_owned(), ..status(3, &[3]) };
-    for rising in [status(1, &[5, 6]), status(2, &[6, 0]), just_upgraded] {
+    let holding = GetRaftStatusResponse { follows_version: 6, ..status(4, &[6, 4]) };
+    for rising in [status(1, &[5, 6]), status(2, &[6, 0]), just_upgraded, holding] {
         fake.reports(rising);
         client.apply_job(apply()).await.unwrap();
     }

@@ -10,7 +10,7 @@ const PAGE_INTRO: &str = "\
 # Job file reference
 
 Every field of a `quorate/v1` job. [Job files](../beyond/job-files.md) introduces the format, and [Scheduling and job files](scheduling.md) has its syntax.
-A dot means nesting: `stop.grace` is `stop: {grace: …}`. \"Since\" is the cluster version that a field needs.
+A dot means nesting: `stop.grace` is `stop: {grace: …}`.
 ";
 
 const HELP_INTRO: &str = r#"A job file is YAML, TOML or JSON. A YAML file may contain several jobs, separated by ---.
@@ -38,13 +38,13 @@ pub fn reference() -> String {
     for (title, path, mapping) in sections() {
         let place = if path.is_empty() { "the top level".to_owned() } else { format!("`{path}`") };
         page += &format!("\n## {title}\n\nThe keys of {place}.\n\n");
-        page += "| Field | Type | Description | Example | Since |\n|---|---|---|---|---|\n";
+        page += "| Field | Type | Description | Example |\n|---|---|---|---|\n";
         for (path, key, description) in documented(mapping, description) {
-            let (example, since) = match key.example {
-                "" => Default::default(),
-                example => (format!("`{example}`"), key.since.to_string()),
+            let example = match key.example {
+                "" => String::new(),
+                example => format!("`{example}`"),
             };
-            let cells = [format!("`{path}`"), linked_type_name(&key.ty), description, example, since];
+            let cells = [format!("`{path}`"), linked_type_name(&key.ty), description, example];
             page += &format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|")).join(" | "));
         }
     }

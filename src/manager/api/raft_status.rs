@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{Revision, task::cut};
+use quorate_model::{ClusterVersion, Revision, task::cut};
 use quorate_raft::{Content, LogEntry, MemberStatus, Topic};
 use quorate_state::{Command, Envelope};
 use quorate_wire::{
@@ -180,14 +180,13 @@ impl RaftService for RaftApi {
     ) -> Result<Response<pb::GetRaftStatusResponse>, Status> {
         let view = self.core.node.view();
         let status = self.core.node.status();
-        let own = status.members.iter().find(|member| member.id == status.id);
         Ok(Response::new(pb::GetRaftStatusResponse {
             meta: Some(self.core.meta(&view)),
             raft: Some(raft_status(&self.core, &status)),
             raft_id: raft_id(status.id),
             voted_for: raft_id(status.vote.0),
             binary_version: self.version.clone(),
-            follows_version: own.map_or(0, |own| own.supports.0),
+            follows_version: ClusterVersion::NEWEST.0,
             cluster_version: view.settings().version.0,
             members: self.members(&status.members),
             members_changing: status.changing,

@@ -81,6 +81,7 @@ impl JobFileApi {
         let deployed = deployed(&view, &project.namespace, &project.name);
         refuse(unmet_needs(&view, &project))?;
         refuse(quorate_stack::dropped_routes(&project, &deployed, remove_orphans))?;
+        refuse(quorate_stack::moved_data(&project, &deployed, &[]))?;
 
         // An edit has put the deployed jobs in place of the unchanged ones, which keep their fingerprints.
         let converted = project.services.iter().filter(|service| !unchanged.contains(&service.spec.name));

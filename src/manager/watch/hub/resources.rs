@@ -12,7 +12,7 @@ use quorate_wire::api::{self as pb, ObjectKind, change};
 /// A namespace and labels.
 type Scope<'a> = (&'a str, &'a BTreeMap<String, String>);
 
-/// How watches treat one kind of resource. They receive it only if they list it, since older clients cannot decode it.
+/// How watches treat one kind of resource. They receive it only if they list it, since a client may not know it.
 pub(super) struct Watched {
     /// Its [`quorate_state::Resource::KIND`].
     pub(super) stored: u32,

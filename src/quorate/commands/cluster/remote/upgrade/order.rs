@@ -48,7 +48,7 @@ pub(super) fn steps(surveys: &[&Survey], cluster: &Cluster, target: &Version) ->
             steps.push(step);
         }
     }
-    // Only the leader knows of voters that cannot reach each other. Before 0.4.0 it does not say.
+    // Only the leader knows of voters that cannot reach each other.
     let is_fragile = cluster.statuses().any(|status| status.failure_tolerance == Some(0));
     if is_fragile && plan::can_spare_a_voter(&cluster.members) && restarts_a_voter(&steps, cluster) {
         return Err(not_safe("the leader reports that the quorum needs every voter"));

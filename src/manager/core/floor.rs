@@ -54,8 +54,9 @@ fn blocked(blockers: &FloorBlockers, version: ClusterVersion) -> Option<ApiError
     let FloorBlockers { older, absent, .. } = blockers;
     let needs = ClusterVersion::FLOOR;
     if !older.is_empty() {
-        let error = ApiError::new(Reason::ClusterTooOld, BelowFloor::Managers(older.clone()).to_string());
-        return Some(error.with("needs", needs).with("version", version).with("managers", older.join(",")));
+        // Retryable, so that a client goes on to one of those managers, which still serve.
+        let error = ApiError::new(Reason::NoLeader, BelowFloor::Managers(older.clone()).to_string());
+        return Some(error.after(RETRY_AFTER).with("managers", older.join(",")));
     }
     let (subject, verb, object) = match absent.len() {
         0 => return None,
@@ -112,7 +113,7 @@ mod tests {
 
         blockers.older.push("m2".to_owned());
         let error = blocked(&blockers, ClusterVersion::V4).unwrap();
-        assert_eq!(error.reason, Reason::ClusterTooOld);
+        assert_eq!(error.reason, Reason::NoLeader, "clients must try the other managers");
         assert_eq!(error.message, BelowFloor::Managers(vec!["m2".to_owned()]).to_string());
     }
 }

@@ -78,7 +78,8 @@ layer() {
 }
 
 docker26() {
-    layer docker26 "$IMAGE/base" 'apt-get install -y --no-install-recommends docker.io docker-cli nftables conntrack wireguard-go wireguard-tools'
+    layer docker26 "$IMAGE/base" 'apt-get install -y --no-install-recommends docker.io docker-cli nftables conntrack drbd-utils \
+        wireguard-go wireguard-tools'
 }
 
 docker28() {

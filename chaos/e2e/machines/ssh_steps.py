@@ -83,6 +83,8 @@ def set_up(lab: Lab) -> Fleet:
     for node in fleet.nodes:
         node.run("docker load", stdin=test_image())
         node.run("quorate doctor")
+        node.run("test -x /usr/sbin/drbdsetup -a ! -e /usr/sbin/sendmail")
+        expect(not node.succeeds("systemctl is-enabled drbd"), f"DRBD's own service is enabled on {node.name}")
         engine = node.run("docker info --format 'Docker {{.ServerVersion}}, {{.Driver}}, cgroup v{{.CgroupVersion}}'")
         passed(f"{node.name} runs the built image and passes `doctor` with {engine}")
     expect_no_token(fleet, commands.seen)

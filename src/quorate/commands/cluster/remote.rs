@@ -7,6 +7,7 @@ mod checkup;
 mod facts;
 mod init;
 mod join;
+mod kernel;
 mod machine;
 mod package;
 mod route;

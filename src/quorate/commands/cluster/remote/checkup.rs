@@ -37,6 +37,12 @@ impl Check {
         self.has_failed() && !self.name.starts_with("manager ")
     }
 
+    /// `doctor` passes a machine that cannot have synchronous volumes, but whoever sets it up should know.
+    fn deserves_warning(&self) -> bool {
+        let lacks_drbd = self.name == "synchronous volumes" && self.detail.starts_with("not possible");
+        self.result != "ok" || lacks_drbd
+    }
+
     pub(super) fn line(&self) -> String {
         format!("{}: {}", self.name, self.detail)
     }
@@ -141,7 +147,7 @@ pub(super) async fn after(machine: &Machine<'_>, setup: &SetupArgs) -> Result<()
         let failed: Vec<String> =
             checks.iter().filter(|check| check.is_fault_of_node()).map(Check::line).collect();
         if failed.is_empty() {
-            let warnings = checks.iter().filter(|check| check.result != "ok");
+            let warnings = checks.iter().filter(|check| check.deserves_warning());
             warnings.for_each(|check| machine.announce(&format!("warning: {}", check.line())));
             return Ok(());
         }
@@ -183,6 +189,18 @@ mod tests {
         };
         let needs = Needs::of(&args.setup, &args.ssh, Some(&merge_settings(None, &network).unwrap()), false);
         (needs.engine, needs.overlay)
+    }
+
+    #[test]
+    fn a_machine_without_drbd_is_set_up_with_a_warning() {
+        let check = |detail: &str| Check {
+            name: "synchronous volumes".to_owned(),
+            result: "ok".to_owned(),
+            detail: detail.to_owned(),
+        };
+        let lacking = check("not possible, because its kernel has no DRBD module");
+        assert!(lacking.deserves_warning() && !lacking.is_fault_of_node());
+        assert!(!check("DRBD is installed").deserves_warning());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::checkup::{self, Needs};
 use super::machine::Machine;
-use super::{route, unless_interrupted};
+use super::{kernel, route, unless_interrupted};
 use crate::cli::contexts_file::{self, Contexts, Saved, numbered};
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -29,6 +29,7 @@ async fn set_up(global: &Global, destination: &str, args: &InitArgs) -> Result<(
 
     let mut machine = Machine::examine(global, destination, &args.ssh, &args.setup).await?;
     machine.install().await?;
+    kernel::install_modules(&machine, &args.setup).await?;
     let needs = Needs::of(&args.setup, &args.ssh, network.as_ref(), true);
     checkup::before(&machine, &args.setup, &needs).await?;
     machine.announce("starting the node");

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # Checks and installs an uploaded package. Parameters: the action, deb or tarball, its path, and its size in bytes.
 # The action is install, upgrade, or check, which only tests an upgrade and prints the version of the new executable.
-# Prints a one-word cause on standard output if the package does not suit the machine.
+# Prints a one-word cause on standard output if the package does not suit the machine. Follows apt.sh.
 action=$1
 kind=$2
 upload=$3
@@ -18,12 +18,6 @@ refuse() {
     exit 1
 }
 
-# The output goes to a file, so that a dropped connection cannot interrupt dpkg.
-apt_get() {
-    DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 \
-        apt-get -y -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold "$@" >"$log" 2>&1
-}
-
 apt_install() {
     # An upgrade must leave the container engine alone. After a rollback, dpkg already lists the new version.
     [ "$action" = install ] || set -- --no-install-recommends --reinstall "$@"
@@ -37,7 +31,7 @@ has_docker_snap() { [ -e /snap/bin/docker ] || [ -e /var/lib/snapd/snap/bin/dock
 # drbd-utils recommends a mail server, which would take port 25. apt leaves an installed package's recommendations alone.
 install_drbd_alone() {
     [ "$action" = install ] || return 0
-    ! dpkg-query --status drbd-utils 2>/dev/null | grep -q '^Status: .* installed$' || return 0
+    ! is_installed drbd-utils || return 0
     apt_get install --no-remove --no-install-recommends drbd-utils </dev/null && apt-mark auto drbd-utils >"$log" 2>&1
 }
 
@@ -53,7 +47,6 @@ install_one_by_one() {
         case $wanted in
             '') continue ;;
             docker*) ! has_docker_snap || continue ;;
-            drbd-utils) ! install_drbd_alone || continue ;;
         esac
         apt_get satisfy --no-remove "$wanted" </dev/null ||
             echo "not installing $wanted, which conflicts with an installed package or is unavailable" >&2

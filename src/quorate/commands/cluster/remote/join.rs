@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::checkup::{self, Needs};
 use super::machine::Machine;
-use super::{route, unless_interrupted};
+use super::{kernel, route, unless_interrupted};
 use crate::cli::connection;
 use crate::cli::context::Context;
 use crate::cli::contexts_file::Contexts;
@@ -146,6 +146,7 @@ async fn admit(
             .hint("allow these TCP ports in the firewalls of both machines, then repeat this command"));
     }
     machine.install().await?;
+    kernel::install_modules(machine, &args.setup).await?;
     let needs =
         Needs::of(&args.setup, &args.ssh, invitation.network.as_ref(), invitation.role == Role::Manager);
     checkup::before(machine, &args.setup, &needs).await?;

@@ -24,6 +24,8 @@ dir=$(mktemp -d /var/cache/quorate-upload.XXXXXXXX)
 chmod 755 \"$dir\"
 echo \"$dir\"";
 
+const INSTALL: &str = concat!(include_str!("apt.sh"), include_str!("install.sh"));
+
 /// Runs Quorate with the first parameter as its standard input. `printf` is built in, so no process shows it.
 const QUORATE: &str = r#"input=$1
 shift
@@ -204,7 +206,7 @@ impl<'a> Machine<'a> {
             Installation::Upgrade => "upgrade",
         };
         let arguments = [action, package.kind.as_str(), path, &package.bytes.to_string()];
-        let installed = self.run_in_turn(include_str!("install.sh"), &arguments).await?;
+        let installed = self.run_in_turn(INSTALL, &arguments).await?;
         if installed.succeeded {
             installed.stderr.lines().for_each(|note| self.announce(note));
             return Ok(installed.stdout);

@@ -1,4 +1,4 @@
-//! Runs the programs that manage disks, and finds out whether the machine has what they need.
+//! Runs the programs that manage disks, and loads the kernel's modules for them.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -8,24 +8,11 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
-use tokio::sync::OnceCell;
 
 use crate::volumes::disk::find;
 
-/// Each program, with its package in Debian.
-const NEEDED: [(&str, &str); 7] = [
-    ("drbdsetup", "drbd-utils"),
-    ("drbdmeta", "drbd-utils"),
-    ("mkfs.ext4", "e2fsprogs"),
-    ("resize2fs", "e2fsprogs"),
-    ("losetup", "mount"),
-    ("mount", "mount"),
-    ("nft", "nftables"),
-];
 /// The first line has the version of the module, once that is loaded.
 pub(super) const STATUS_FILE: &str = "/proc/drbd";
-/// The program that the kernel runs for the events of all devices.
-const HELPER_PARAMETER: &str = "/sys/module/drbd/parameters/usermode_helper";
 /// The limit for a program that does not wait for a disk's writes.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -85,7 +72,7 @@ pub(in crate::volumes) async fn run(command: &str, paths: &[&Path]) -> Result<St
     result.unwrap_or_else(|_| Err(format!("{tool} does not respond").into()))
 }
 
-/// Loads the modules, unless the kernel has them.
+/// Loads the modules, unless the kernel has them. Fails for a DRBD that no disk may be attached to.
 pub(super) async fn load_modules() -> Result<(), Failure> {
     if !Path::new("/dev/loop-control").exists() {
         run("modprobe loop", &[]).await?;
@@ -93,57 +80,56 @@ pub(super) async fn load_modules() -> Result<(), Failure> {
     if !Path::new(STATUS_FILE).exists() {
         run("modprobe drbd", &[]).await?;
     }
-    Ok(())
-}
-
-/// The version of the DRBD module that is loaded, or else of the one that would be. `None` if there is none.
-async fn module_version() -> Option<String> {
-    if let Ok(status) = fs::read_to_string(STATUS_FILE) {
-        return status.split_whitespace().nth(1).map(str::to_owned);
-    }
-    // An idle node asks again and again.
-    static INSTALLED: OnceCell<String> = OnceCell::const_new();
-    INSTALLED.get_or_try_init(|| run("modinfo --field version drbd", &[])).await.ok().cloned()
-}
-
-/// Why this machine cannot have synchronous volumes, with the remedy. Changes nothing.
-pub async fn sync_obstacle() -> Option<String> {
-    if !nix::unistd::geteuid().is_root() {
-        return Some("its agent does not run as root: run it as a service".to_owned());
-    }
-    if let Some((tool, package)) = NEEDED.into_iter().find(|(tool, _)| find(tool).is_none()) {
-        return Some(format!("{tool} is not installed: install the package {package}"));
-    }
-    match module_version().await {
-        Some(version) if version.starts_with("8.4") => foreign_helper(),
-        Some(version) => Some(format!(
-            "its DRBD module is version {version}, and only the kernel's own 8.4 is supported: use another node"
-        )),
-        None => Some(
-            "its kernel has no DRBD module: install a kernel that has it, on Ubuntu with linux-modules-extra"
-                .to_owned(),
-        ),
+    match unsupported_drbd(&fs::read_to_string(STATUS_FILE)?) {
+        Some(why) => Err(format!("this machine's kernel {why}").into()),
+        None => Ok(()),
     }
 }
 
-/// The program that the kernel runs for every device. `None` while the module is not loaded.
-fn helper() -> Option<String> {
-    Some(fs::read_to_string(HELPER_PARAMETER).ok()?.trim().to_owned())
+/// What is wrong with a kernel whose DRBD has this [`STATUS_FILE`] or this output of `modinfo`, with the remedy.
+pub(super) fn unsupported_drbd(description: &str) -> Option<String> {
+    let is_separator = |character: char| character.is_whitespace() || "():".contains(character);
+    let words = Vec::from_iter(description.split(is_separator).filter(|word| !word.is_empty()));
+    let field = |name: &str| {
+        words.array_windows().find_map(|&[key, value]| {
+            (key == name && value.starts_with(|first: char| first.is_ascii_digit())).then_some(value)
+        })
+    };
+    // A DRBD 9 that imitates 8.4 has its real version in `core`.
+    let version = field("core").or_else(|| field("version"))?;
+    (!version.starts_with("8.4.")).then(|| {
+        format!(
+            "has DRBD {version}, and only 8.4 is supported: remove drbd-dkms or kmod-drbd if one is installed \
+             and reboot, or else boot a kernel that has 8.4"
+        )
+    })
 }
 
-fn foreign_helper() -> Option<String> {
-    let other = helper().filter(|helper| !helper.ends_with("/drbdadm"))?;
-    Some(format!(
-        "its DRBD helper is {other:?}, which can lose writes: set {HELPER_PARAMETER} to /sbin/drbdadm"
-    ))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// What in the machine's own DRBD configuration can break synchronous volumes, with the remedy. Changes nothing.
-pub async fn sync_hazard() -> Option<String> {
-    helper()?;
-    let failure = run("drbdadm dump", &[]).await.err()?;
-    Some(format!(
-        "no copy can catch up while drbdadm rejects /etc/drbd.d, so correct that: {}",
-        failure.message
-    ))
+    #[test]
+    fn the_kernels_own_drbd_is_supported() {
+        for description in [
+            "version: 8.4.11 (api:1/proto:86-101)\nsrcversion: 98E710E58B3041F3046305B \n",
+            "filename:       /lib/modules/6.1.0-61-amd64/drbd.ko\nversion:        8.4.11\ndepends:        core\n",
+        ] {
+            assert_eq!(unsupported_drbd(description), None, "{description}");
+        }
+    }
+
+    #[test]
+    fn drbd_9_is_refused_whatever_it_calls_itself() {
+        for description in [
+            "version: 9.3.4 (api:2/proto:118-124) (compat 8.4)\n",
+            "version: 8.4.11 (api:1/proto:86-101) core: 9.3.4\n",
+            "version: 8.4.11 (api:1/proto:86-101)\n(core: 9.3.4)\n",
+            "srcversion:     8400\nversion:        9.3.4\n",
+            "core:           9.3.4\nversion:        8.4.11\n",
+        ] {
+            let why = unsupported_drbd(description).unwrap_or_default();
+            assert!(why.starts_with("has DRBD 9.3.4,"), "{description}: {why}");
+        }
+    }
 }

@@ -6,8 +6,9 @@ import os
 import shlex
 import shutil
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -61,7 +62,7 @@ class Bed:
         for machine in self.machines:
             machine.create()
             machine.power_on()
-        self._load_images()
+        self.load_images(IMAGES)
         self._form_cluster()
         passed(f"three machines have booted and formed a cluster in {time.monotonic() - began:.0f} s")
 
@@ -76,6 +77,17 @@ class Bed:
         pairs = ", ".join(f"{sender.address} . {receiver.address}" for sender, receiver in links)
         on_host("nft", f"add element bridge links cut {{ {pairs} }}")
 
+    def limit_links(self, megabits: int) -> None:
+        """Each machine receives at most so much in a second, also after a boot."""
+        for machine in self.machines:
+            shaper = f"tbf rate {megabits}mbit burst 128kb latency 50ms"
+            on_host("tc", "qdisc", "replace", "dev", machine.name, "root", *shaper.split())
+
+    def unlimit_links(self) -> None:
+        for machine in self.machines:
+            if "tbf" in on_host("tc", "qdisc", "show", "dev", machine.name):
+                on_host("tc", "qdisc", "delete", "dev", machine.name, "root")
+
     def heal(self) -> None:
         """Ends all faults of machines and links, without waiting for their effects to end."""
         on_host("nft", "flush set bridge links cut")
@@ -86,7 +98,8 @@ class Bed:
                 machine.power_on()
 
     def repair(self) -> None:
-        """Heals, starts the nodes that were stopped, and waits for the cluster."""
+        """Heals, gives the links their full speed, starts the nodes that were stopped, and waits for the cluster."""
+        self.unlimit_links()
         self.heal()
         for machine in self.machines:
             machine.until_booted()
@@ -115,6 +128,33 @@ class Bed:
 
         patiently.retry(transfer)
 
+    @contextmanager
+    def cordoned(self, machine: Machine) -> Iterator[None]:
+        """The machine gets no data meanwhile. After a failure it stays like that, until `uncordon_all`."""
+        self.quorate("node", "cordon", machine.name)
+        yield
+        slowly.retry(lambda: self.quorate("node", "uncordon", machine.name))
+
+    def uncordon_all(self) -> None:
+        for machine in self.machines:
+            self.quorate("node", "undrain", machine.name)
+            self.quorate("node", "uncordon", machine.name)
+
+    def load_images(self, images: Sequence[str]) -> None:
+        """Copies images from the host's engine to the machines that lack them."""
+        ids = " ".join(on_host("docker", "image", "inspect", "--format", "{{.Id}}", *images).split())
+
+        def load(machine: Machine) -> None:
+            machine.until_booted()
+            patiently.retry(lambda: machine.run("docker version"))
+            machine.run(f"docker image inspect {ids} || docker load --input /bed/images.tar; sync", seconds=600)
+
+        archive = self.directory / "images.tar"
+        on_host("docker", "save", "--output", archive, *images)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(load, self.machines))
+        archive.unlink()
+
     def until_healthy(self) -> None:
         def check() -> None:
             status = self.attempt("cluster", "status").checked().stdout
@@ -132,18 +172,6 @@ class Bed:
         on_host("ip", "link", "add", BRIDGE, "address", "02:00:00:00:00:fe", "up", "type", "bridge")
         on_host("ip", "address", "add", f"{OUTSIDE}/24", "dev", BRIDGE)
         on_host("nft", "--file", "-", stdin=LINK_RULES)
-
-    def _load_images(self) -> None:
-        def load(machine: Machine) -> None:
-            machine.until_booted()
-            patiently.retry(lambda: machine.run("docker version"))
-            machine.run("docker load --input /bed/images.tar; sync", seconds=600)
-
-        archive = self.directory / "images.tar"
-        on_host("docker", "save", "--output", archive, *IMAGES)
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(load, self.machines))
-        archive.unlink()
 
     def _form_cluster(self) -> None:
         def enroll(machine: Machine, command: str) -> None:

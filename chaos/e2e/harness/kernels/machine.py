@@ -5,7 +5,7 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -51,6 +51,10 @@ class Machine:
         return self.bed / "disks" / self.name
 
     @property
+    def _snapshot(self) -> Path:
+        return self._disk.with_suffix(".snapshot")
+
+    @property
     def _pid_file(self) -> Path:
         return self.bed / f"{self.name}.pid"
 
@@ -74,7 +78,7 @@ class Machine:
         on_host("ip", "tuntap", "add", self.name, "mode", "tap", "vnet_hdr")
         on_host("ip", "link", "set", self.name, "master", BRIDGE, "up")
 
-    def power_on(self) -> None:
+    def power_on(self, *, starts_node: bool = True) -> None:
         """Does not wait for the boot."""
         expect(not self.is_on, f"{self} is on already")
         command = [
@@ -98,6 +102,7 @@ class Machine:
             f"ADDRESS={self.address}",
             f"GATEWAY={OUTSIDE}",
             f"BED={self.bed}",
+            f"STARTS_NODE={'yes' if starts_node else 'no'}",
         ]
         with self.log("console").open("a") as log:
             kernel = subprocess.Popen(
@@ -127,6 +132,41 @@ class Machine:
         # The next boot needs the disk's lock and the tap device.
         Wait(30, interval=0.05).until(f"{self} to be off", lambda: not any(self._processes()))
         self._pid_file.unlink()
+
+    def shut_down(self) -> None:
+        """Lets the node stop its tasks and release its disks, as at a reboot, and then turns the machine off."""
+        self.stop_node(signal.SIGPWR)
+        self.run("sync")
+        self.cut_power()
+
+    @contextmanager
+    def rescue_system(self) -> Iterator[None]:
+        """Boots the machine, and starts its node only afterwards."""
+        self.power_on(starts_node=False)
+        self.until_booted()
+        yield
+        self.run("sync")
+        self.start_node()
+
+    @contextmanager
+    def hung_disk(self) -> Iterator[None]:
+        """Writes to the machine's own file system wait meanwhile. Its network and its programs go on."""
+        self.run("fsfreeze --freeze /")
+        try:
+            yield
+        finally:
+            self.run("fsfreeze --unfreeze /")
+
+    def take_snapshot(self) -> None:
+        """Copies the disk of the running machine, as a hypervisor does."""
+        with self.hung_disk():
+            on_host("cp", "--sparse=always", self._disk, self._snapshot)
+
+    def roll_back(self) -> None:
+        """Cuts the power, and boots from the snapshot."""
+        self.cut_power()
+        self._snapshot.replace(self._disk)
+        self.power_on()
 
     def freeze(self) -> None:
         """The machine's programs are traced by its kernel, and stop at their next system call."""
@@ -164,7 +204,7 @@ class Machine:
 
     def stop_node(self, how: signal.Signals = signal.SIGTERM) -> None:
         """Ends the manager and the agent. Containers and the network daemon keep running."""
-        self.run(f"/bed/guest/node.sh stop {how.name}")
+        self.run(f"/bed/guest/node.sh stop {how.name}", seconds=300)
 
     def restart_node(self, how: signal.Signals = signal.SIGTERM) -> None:
         self.stop_node(how)

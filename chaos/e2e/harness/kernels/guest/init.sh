@@ -1,5 +1,6 @@
 #!/bin/bash
 # Process 1 of a machine. The kernel's command line sets NAME, ADDRESS, GATEWAY and BED, the run's directory on the host.
+# With STARTS_NODE=no, the machine boots without Quorate, like a rescue system.
 # The root is the machine's own disk. /usr and /etc start out as the host's, and changes to them stay on that disk.
 set -euo pipefail
 export PATH=/usr/sbin:/usr/bin HOME=/root
@@ -65,6 +66,6 @@ ip route add default via "$GATEWAY"
 ulimit -n 65536
 
 dockerd >>"/bed/logs/$NAME.docker.log" 2>&1 &
-[[ ! -e /etc/bed/enrolled ]] || /bed/guest/node.sh start
+[[ ! -e /etc/bed/enrolled || $STARTS_NODE == no ]] || /bed/guest/node.sh start
 socat TCP-LISTEN:23,fork,reuseaddr EXEC:/bed/guest/command.sh,nofork &
 wait

@@ -187,6 +187,9 @@ need_images() {
     for name; do BED_OPTIONS+=(--image "quorate-test/$name:1"); done
 }
 
+# need_stack_images NAME…: images of chaos/e2e/stacks/images.sh, in this machine's engine only.
+need_stack_images() { locked images "$ROOT/chaos/e2e/stacks/images.sh" "$@"; }
+
 # The image of config/compose/patroni on every host, and a Python with a client for it.
 need_patroni() {
     locked patroni "$ROOT/chaos/e2e/patroni/image.sh"
@@ -198,7 +201,7 @@ need_patroni() {
 # The hosts get these only from the drill's registry.
 need_survival_images() {
     locked images "$ROOT/chaos/images.sh" web postgres sqlite
-    locked images "$ROOT/chaos/e2e/stacks/images.sh" mariadb wordpress nginx redis
+    need_stack_images mariadb wordpress nginx redis
 }
 
 # need_lease SECONDS: the lease of a test bed's nodes, also of those that the drill itself starts or restarts.
@@ -235,7 +238,7 @@ need_kernels() {
     need_commands conntrack dockerd:docker.io drbdadm:drbd-utils ip:iproute2 iptables mkfs.ext4:e2fsprogs nft:nftables \
         pgrep:procps restic socat strip:binutils
     PYTHON=/usr/bin/python3
-    "$PYTHON" -c 'import psycopg2' 2>/dev/null || apt_install python3-psycopg2
+    "$PYTHON" -c 'import pika, psycopg2, redis' 2>/dev/null || apt_install python3-{pika,psycopg2,redis}
     [[ -n ${QUORATE_KERNEL:-} ]] || QUORATE_KERNEL=$(locked kernel "$ROOT/chaos/e2e/harness/kernels/build.sh")
     export QUORATE_KERNEL
 }

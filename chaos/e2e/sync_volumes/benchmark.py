@@ -1,22 +1,48 @@
-"""Compares pgbench on a synchronous volume with DRBD set up by hand and with a local volume, and measures idle CPU."""
+"""Measures synchronous volumes: their speed, the time until a new one is protected, and their cost while idle."""
 
 import argparse
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
 from statistics import median
+from typing import Any
 
 from e2e.harness.checks import exit_on_failure, expect_equal
 from e2e.harness.commands import run_command
-from e2e.harness.kernels.bed import Bed, add_bed_option, enter
+from e2e.harness.kernels.bed import Bed, enter, slowly
 from e2e.harness.kernels.machine import Machine, patiently
-from e2e.sync_volumes import by_hand
-from e2e.sync_volumes.changes import until_no_resources
-from e2e.sync_volumes.databases import POSTGRES
-from e2e.sync_volumes.stack import PGDATA, Roles, Stack, remove_leftovers
+from e2e.sync_volumes import by_hand, scenarios
+from e2e.sync_volumes.databases import POSTGRES, SQLITE
+from e2e.sync_volumes.stack import IN_SYNC, PGDATA, SYNCHRONOUS, Roles, Stack
 
 PORTS = {"synchronous": 5441, "by-hand": 5442, "local": 5443}
 TARGET_RATIO = 0.9
+SIZES = (None, "1GiB", "10GiB")
+TARGET_PROTECTION_SECONDS = 5
 IDLE_WINDOWS = 3
+TARGET_IDLE_RATIO = 1.1
+# Enough for twenty containers and their disks.
+DEPLOYMENT_SECONDS = 1800
+# After its last write, a disk is still flushed and stamped.
+SETTLING_SECONDS = 30
+# One program reads the counter twice, so that the measurement itself adds nothing to it.
+COUNT_FORKS = """
+import re, sys, time
+def forks():
+    return int(re.search(r"processes (\\d+)", open("/proc/stat").read())[1])
+before = forks()
+time.sleep(int(sys.argv[1]))
+print(forks() - before)
+"""
+
+
+@dataclass(frozen=True)
+class Bench:
+    bed: Bed
+    options: argparse.Namespace
 
 
 def postgres(bed: Bed, name: str) -> Stack:
@@ -77,41 +103,14 @@ def compare(machine: Machine, clients: int, rounds: int, seconds: int) -> None:
         print(f"  ratio to {peer}: {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}){remark}", flush=True)
 
 
-def measure_idle(what: str, roles: Roles, seconds: int) -> None:
-    """The third machine leads, and shows how much the figures vary without any volume."""
-    machines = {"primary": roles.primary, "standby": roles.standby, "third": roles.third}
-    percents: dict[str, list[float]] = {role: [] for role in machines}
-    for machine in machines.values():
-        machine.run("sync")
-    for _ in range(IDLE_WINDOWS):
-        before = {role: machine.cpu_seconds() for role, machine in machines.items()}
-        time.sleep(seconds)
-        for role, machine in machines.items():
-            percents[role].append(100 * (machine.cpu_seconds() - before[role]) / seconds)
-    figures = (f"{role} {median(each):.1f} ({min(each):.1f} to {max(each):.1f})" for role, each in percents.items())
-    print(f"idle with {what}, in % of a host's core: {', '.join(figures)}", flush=True)
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(prog="chaos/drill.sh sync-volumes-bench", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=6)
-    parser.add_argument("--seconds", type=int, default=10, help="of each run of pgbench")
-    parser.add_argument("--clients", type=int, nargs="+", default=[1, 4])
-    parser.add_argument("--idle-seconds", type=int, default=20, help=f"of each of {IDLE_WINDOWS} idle windows")
-    add_bed_option(parser)
-    options = parser.parse_args()
-    bed = enter(options.bed)
-    remove_leftovers(bed)
-    by_hand.remove(bed)
-
+def speed(bench: Bench) -> None:
+    """pgbench on a synchronous volume, on DRBD set up by hand with the same durability, and on a local volume."""
+    bed, options = bench.bed, bench.options
     synchronous = postgres(bed, "synchronous")
     synchronous.up()
     roles = synchronous.until_protected()
     bed.make_leader(roles.third)
-    until_ready(roles.primary, synchronous.name)
-    measure_idle("a synchronous volume", roles, options.idle_seconds)
-
-    by_hand_stack = deploy_by_hand(bed, roles)
+    deploy_by_hand(bed, roles)
     deploy_local(bed, roles.primary)
     for name in PORTS:
         until_ready(roles.primary, name)
@@ -121,12 +120,96 @@ def main() -> None:
     # Writes to a stale copy would have been local, and fast.
     expect_equal("the roles after pgbench", synchronous.roles(), roles)
 
-    synchronous.down()
-    by_hand_stack.down()
-    by_hand.remove(bed)
-    until_no_resources(bed)
-    bed.make_leader(roles.third)
-    measure_idle("a local volume", roles, options.idle_seconds)
+
+def time_to_protection(bed: Bed, size: str | None) -> float:
+    """From the creation that the cluster has recorded until the CLI shows the copy in sync."""
+    stack = Stack(bed)
+    if size:
+        stack.project["volumes"][SQLITE.name]["x-quorate"] = {"size": size}
+    clock_offset = float(bed.leader().run("echo $EPOCHREALTIME")) - time.time()
+    with ThreadPoolExecutor() as pool:
+        up = pool.submit(stack.up)
+        slowly.until("the copy to be in sync", lambda: stack.sync_state() == IN_SYNC, interval=0.25)
+        protected = time.time() + clock_offset
+        up.result()
+    return protected - datetime.fromisoformat(stack.inspect()["createTime"]).timestamp()
+
+
+def protection(bench: Bench) -> None:
+    """The time until a new, empty volume of each size has a copy that is in sync."""
+    for size in SIZES:
+        times = []
+        for _ in range(bench.options.creations):
+            times.append(time_to_protection(bench.bed, size))
+            scenarios.reset(bench.bed)
+        figures = f"median {median(times):.1f} s, worst {max(times):.1f} s"
+        print(
+            f"protected with size {size or 'unset'}: {figures}; the target is {TARGET_PROTECTION_SECONDS}", flush=True
+        )
+
+
+def deploy_idle(bed: Bed, volumes: int, settings: dict[str, Any]) -> Stack:
+    """Without a data group, each service's volume has a disk of its own."""
+    stack = Stack(bed, name="idle")
+    names = [f"idle{number}" for number in range(volumes)]
+    sleeper = {"image": "quorate-test/sqlite:1", "pull_policy": "never", "init": True, "command": "sleep infinity"}
+    stack.project["services"] = {name: sleeper | {"volumes": [f"{name}:/named"]} for name in names}
+    stack.project["volumes"] = {name: {} for name in names}
+    stack.protect({"placement": {}} | settings)
+    stack.attempt("up", "--wait-timeout", str(DEPLOYMENT_SECONDS), seconds=2 * DEPLOYMENT_SECONDS).checked()
+    return stack
+
+
+def count_forks(machine: Machine, seconds: int) -> int:
+    return int(machine.run(f"python3 -c '{COUNT_FORKS}' {seconds}", seconds + 120))
+
+
+def measure_idle(bed: Bed, what: str, seconds: int) -> float:
+    """Returns what all machines together cost, in percent of a host's core."""
+    bed.make_leader(bed.machines[0])
+    for machine in bed.machines:
+        machine.run("sync")
+    time.sleep(SETTLING_SECONDS)
+    percents = []
+    for _ in range(IDLE_WINDOWS):
+        before = sum(machine.cpu_seconds() for machine in bed.machines)
+        time.sleep(seconds)
+        percents.append(100 * (sum(machine.cpu_seconds() for machine in bed.machines) - before) / seconds)
+    with ThreadPoolExecutor() as pool:
+        forks = sum(pool.map(partial(count_forks, seconds=seconds), bed.machines))
+    cpu = f"{median(percents):.1f}% of a host's core ({min(percents):.1f} to {max(percents):.1f})"
+    print(f"idle with {what}: {cpu}; {forks} processes and threads started in {seconds} s", flush=True)
+    return median(percents)
+
+
+def idle(bench: Bench) -> None:
+    """The CPU and the new processes of all machines, with idle synchronous volumes and with as many local ones."""
+    bed, volumes, seconds = bench.bed, bench.options.volumes, bench.options.idle_seconds
+    deploy_idle(bed, volumes, {})
+    local = measure_idle(bed, f"{volumes} local volumes", seconds)
+    scenarios.reset(bed)
+    stack = deploy_idle(bed, volumes, SYNCHRONOUS)
+    slowly.until("all volumes to be protected", stack.report, DEPLOYMENT_SECONDS)
+    synchronous = measure_idle(bed, f"{volumes} synchronous volumes", seconds)
+    current = sum(machine.run("cat /proc/drbd").count("ds:UpToDate/UpToDate") for machine in bed.machines)
+    expect_equal("the disks that are in sync", current, 2 * volumes)
+    print(f"  ratio to local: {synchronous / local:.2f}; the target is {TARGET_IDLE_RATIO}", flush=True)
+
+
+PARTS = {"speed": speed, "protection": protection, "idle": idle}
+
+
+def main() -> None:
+    parser = scenarios.parser("sync-volumes-bench", __doc__, PARTS)
+    parser.add_argument("--rounds", type=int, default=6, help="of pgbench")
+    parser.add_argument("--seconds", type=int, default=10, help="of each run of pgbench")
+    parser.add_argument("--clients", type=int, nargs="+", default=[1, 4])
+    parser.add_argument("--creations", type=int, default=3, help="of a new volume of each size")
+    parser.add_argument("--volumes", type=int, default=20, help="the number of idle ones")
+    parser.add_argument("--idle-seconds", type=int, default=20, help=f"of each of {IDLE_WINDOWS} idle windows")
+    options = parser.parse_args()
+    bed = enter(options.bed)
+    scenarios.run(bed, options, PARTS, lambda: Bench(scenarios.reset(bed), options))
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ from typing import Any
 from e2e.harness.checks import Failure, expect, expect_equal, passed
 from e2e.harness.kernels.bed import Bed, slowly
 from e2e.harness.wait import Wait
+from e2e.sync_volumes import filler
 from e2e.sync_volumes.databases import POSTGRES, SQLITE
 from e2e.sync_volumes.engine_log import start_requests
 from e2e.sync_volumes.stack import DIRECTORIES, SYNCHRONOUS, Stack
@@ -138,9 +139,7 @@ def backup(bed: Bed) -> None:
     """A backup under writes is restored in place, and the restored data reaches the standby."""
     stack = Stack(bed, (POSTGRES, SQLITE))
     stack.mount_every_kind()
-    stack.protect(SYNCHRONOUS | {"backup": {"target": REPOSITORY, "passwordSecret": "restic"}})
-    stack.project["secrets"] = {"restic": {"file": "./password"}}
-    (stack.file.parent / "password").write_text("correct horse")
+    stack.back_up_to(REPOSITORY)
     for machine in bed.machines:
         machine.run(f"rm -rf {REPOSITORY}; mkdir {REPOSITORY}")
     stack.up()
@@ -154,8 +153,7 @@ def backup(bed: Bed) -> None:
     stack.fail_over()
     stack.expect_notes("saved")
     for client, writes in zip(stack.clients, saved, strict=True):
-        stored = {int(row) for row in client.query("select number from ledger")}
-        missing = {write.number for write in writes} - stored
+        missing = {write.number for write in writes} - client.stored()
         expect_equal(f"writes that the restored {client.name} lacks", missing, set())
 
 
@@ -178,7 +176,7 @@ def expect_room(stack: Stack, mebibytes: int) -> None:
     """A file of this size can be written, and is intact on the standby."""
     checksum = stack.write_ballast(mebibytes).checked().stdout
     stack.fail_over()
-    expect_equal("the large file on the standby", stack.inside("md5sum /named/ballast").checked().stdout, checksum)
+    stack.expect_ballast(checksum)
 
 
 def grow(bed: Bed) -> None:
@@ -187,6 +185,8 @@ def grow(bed: Bed) -> None:
     volume = stack.project["volumes"][SQLITE.name]
     volume["x-quorate"] = {"size": "64MiB"}
     stack.up()
+    # The journal is as large as this volume, and must not take its room.
+    stack.write_ballast(40).checked()
     overflow = stack.write_ballast(128)
     expect("No space left" in overflow.output, f"128 MiB in a volume of 64 MiB: {overflow.output}")
     stack.inside("rm /named/ballast").checked()
@@ -197,21 +197,17 @@ def grow(bed: Bed) -> None:
 
 
 def grow_unsized(bed: Bed) -> None:
-    """A volume without a size grows as it fills, without a restart."""
+    """A volume without a size grows when its machines get more room, without a restart."""
+    for machine in bed.machines:
+        filler.leave_free(machine, filler.SCARCE_MEBIBYTES)
     stack = Stack(bed)
     stack.up()
-
-    def capacity() -> int:
-        blocks, block_size = stack.inside("stat -f -c '%b %S' /named").checked().stdout.split()
-        return int(blocks) * int(block_size)
-
-    first = capacity()
     container = stack.container(stack.primary())
     with stack.under_writes():
+        filler.remove(bed)
+        slowly.until("the volume to grow", lambda: stack.free_mebibytes() > 2 * filler.SCARCE_MEBIBYTES)
         # Allocating takes the room without sending gigabytes to the standby.
-        stack.inside(f"fallocate -l {first * 3 // 4} /named/first").checked()
-        slowly.until("the volume to grow", lambda: capacity() > first * 9 // 8)
-        stack.inside(f"fallocate -l {first // 4} /named/second").checked()
+        stack.inside(f"fallocate -l {filler.SCARCE_MEBIBYTES * 3 // 2}M /named/large").checked()
         expect_equal("the container", stack.container(stack.primary()), container)
         expect_room(stack, 32)
 

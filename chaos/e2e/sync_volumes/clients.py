@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from itertools import count, pairwise
 
 from e2e.harness.checks import Failure, expect
@@ -18,8 +19,8 @@ INTERVAL = 0.5
 # A database serves again once it has acknowledged so many writes within so many seconds.
 STEADY_WRITES = 6
 STEADY_SECONDS = 3
-# Enough for all machines to boot at once.
-RETURN_SECONDS = 300
+# Enough for all machines to boot at once, and for RabbitMQ to start on one.
+RETURN_SECONDS = 600
 QUERY_SECONDS = 60
 
 
@@ -41,16 +42,18 @@ class Client:
         self.writes: list[Write] = []
         self.stale_reads: list[str] = []
         self.last_error = ""
-        self._numbers = count(1)
+        # No earlier client of the same data has used these.
+        self._numbers = count(time.time_ns() // 1_000_000)
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        self.query("create table if not exists ledger (number integer primary key)")
-        [highest] = self.query("select coalesce(max(number), 0) from ledger")
-        self._numbers = count(int(highest) + 1)
+        self.query(self.database.ledger.create)
+        steps: list[Callable[[Ask, Machine], None]] = [self._write]
+        if self.database.is_durable and (statement := self.database.ledger.count):
+            steps.append(partial(self._read, statement))
         stopped = threading.Event()
         for machine in self.bed.machines:
-            for step in (self._write, self._read):
+            for step in steps:
                 # A held statement cannot be interrupted, so nothing waits for these threads.
                 threading.Thread(target=self._repeat, args=(step, machine, stopped), daemon=True).start()
         try:
@@ -99,9 +102,16 @@ class Client:
         times = sorted(write.acknowledged for write in self.writes if write.acknowledged > since)
         return max(later - earlier for earlier, later in pairwise([since, *times, time.monotonic()]))
 
+    def longest_wait(self, since: float) -> float:
+        """The longest time that a write has taken, of those sent after that moment."""
+        return max(write.acknowledged - write.began for write in self.writes_since(since))
+
+    def stored(self) -> set[int]:
+        return {int(row) for row in self.query(self.database.ledger.list_all)}
+
     def lost_writes(self) -> list[Write]:
         acknowledged = self.writes.copy()
-        stored = {int(row) for row in self.query("select number from ledger")}
+        stored = self.stored()
         return [write for write in acknowledged if write.number not in stored]
 
     def expect_nothing_lost(self) -> None:
@@ -125,16 +135,16 @@ class Client:
     def _write(self, ask: Ask, _: Machine) -> None:
         number = next(self._numbers)
         began = time.monotonic()
-        ask(f"insert into ledger values ({number})")
+        ask(self.database.ledger.add.format(number))
         write = Write(number, began, time.monotonic())
         gap = write.acknowledged - self.writes[-1].acknowledged if self.writes else 0
         self.writes.append(write)
         if gap > STEADY_SECONDS:
             self.bed.note(f"{self.name} takes writes again after {gap:.1f} s; the last error: {self.last_error}")
 
-    def _read(self, ask: Ask, machine: Machine) -> None:
+    def _read(self, statement: str, ask: Ask, machine: Machine) -> None:
         if not self.writes:
             return
         latest = self.writes[-1].number
-        if ask(f"select count(*) from ledger where number = {latest}") == ["0"]:
+        if ask(statement.format(latest)) == ["0"]:
             self.stale_reads.append(f"{time.strftime('%T', time.gmtime())} through {machine}, without write {latest}")

@@ -16,7 +16,7 @@ from e2e.harness.wait import Wait
 from e2e.sync_volumes.clients import INTERVAL
 from e2e.sync_volumes.databases import POSTGRES, SQLITE
 from e2e.sync_volumes.engine_log import starts_of
-from e2e.sync_volumes.faults import KINDS, Fault, Scene
+from e2e.sync_volumes.faults import KINDS, STALL_SECONDS, Fault, Scene
 from e2e.sync_volumes.stack import IN_SYNC, Roles, Stack, remove_leftovers
 
 # Even a fault that seems harmless lasts for two leases, so that its late effects show.
@@ -31,13 +31,16 @@ START_WITH_LEADER = f"{START}, when it held the leader"
 OUTAGE = "whole outage after the primary's power cut"
 STALL = "stall after the standby's power cut"
 STALL_WITH_LEADER = f"{STALL}, when it held the leader"
-TARGET_SECONDS = {START: 8, START_WITH_LEADER: 8, STALL: 4, STALL_WITH_LEADER: 4}
+STALL_IN_CATCH_UP = f"{STALL}, while it caught up"
+TARGET_SECONDS = {START: 8, START_WITH_LEADER: 8} | dict.fromkeys(
+    (STALL, STALL_WITH_LEADER, STALL_IN_CATCH_UP), STALL_SECONDS
+)
 START_FIGURES = {"primary": START, "leading-primary": START_WITH_LEADER}
 GAP_FIGURES = {
     "primary": OUTAGE,
     "leading-primary": OUTAGE,
     "standby": STALL,
-    "catch-up-standby": STALL,
+    "catch-up-standby": STALL_IN_CATCH_UP,
     "leading-standby": STALL_WITH_LEADER,
 }
 

@@ -9,21 +9,19 @@ from e2e.harness.checks import expect, expect_equal, passed
 from e2e.harness.kernels.bed import Bed, slowly
 from e2e.harness.kernels.machine import Machine
 from e2e.harness.wait import Wait
+from e2e.sync_volumes import filler
 from e2e.sync_volumes.databases import POSTGRES, SQLITE
 from e2e.sync_volumes.engine_log import start_requests
-from e2e.sync_volumes.faults import BALLAST_MEBIBYTES
-from e2e.sync_volumes.stack import DIRECTORIES, IN_SYNC, Roles, Stack
+from e2e.sync_volumes.faults import BALLAST_MEBIBYTES, expect_unfinished_catch_up
+from e2e.sync_volumes.stack import DIRECTORIES, Roles, Stack
 
-# A write that the application has not synced is safe after this time.
+# A write that the application has not synced is safe after this time, since the journal has it and is committed each second.
 UNSYNCED_SECONDS = 3
 # Six leases, by which every fence that depends on a manager has closed.
 NO_QUORUM_SECONDS = 30
 # A longer gap between acknowledgements is an outage, and not a busy machine.
 HICCUP_SECONDS = 4
-FILLER = "/var/filler"
 FULL_SECONDS = 30
-# Files that are deleted meanwhile free a little.
-NEARLY_NO_MEBIBYTES = 8
 
 
 def unsynced(bed: Bed) -> None:
@@ -37,7 +35,7 @@ def unsynced(bed: Bed) -> None:
     # The age of the writes is what is tested.
     time.sleep(UNSYNCED_SECONDS)
     roles.primary.cut_power()
-    slowly.retry(lambda: stack.container(roles.standby))
+    stack.until_running_on(roles.standby)
     stack.expect_notes("unsynced")
 
 
@@ -49,7 +47,7 @@ def replace_standby(bed: Bed) -> None:
     with stack.under_writes():
         began = time.monotonic()
         before.standby.cut_power()
-        slowly.until("the status to show the stale copy", lambda: stack.sync_state() != IN_SYNC)
+        stack.until_stale()
         slowly.until("the third machine to have the copy", lambda: stack.roles().standby == before.third)
         passed(f"{before.third} is in sync {time.monotonic() - began:.0f} s after the power cut")
         bed.heal()
@@ -63,23 +61,27 @@ def received_mebibytes(machine: Machine) -> int:
     return sum(int(kibibytes) for kibibytes in re.findall(r" nr:(\d+)", machine.run("cat /proc/drbd"))) // 1024
 
 
+def until_partly_caught_up(standby: Machine) -> None:
+    Wait(300, interval=0.1).until("the catch-up to begin", lambda: received_mebibytes(standby) > BALLAST_MEBIBYTES // 8)
+
+
 def interrupted_catch_up(bed: Bed) -> None:
     """A standby that loses power while it catches up has every block in the end, also those that it had not flushed."""
     stack = Stack(bed)
     stack.up()
     roles = stack.until_protected()
     standby = roles.standby
-    standby.cut_power()
-    checksum = stack.write_ballast(BALLAST_MEBIBYTES).checked().stdout
-    standby.power_on()
-    standby.until_booted()
-    Wait(120, interval=0.1).until("the catch-up to begin", lambda: received_mebibytes(standby) > BALLAST_MEBIBYTES // 8)
-    standby.cut_power()
-    state = roles.primary.run("cat /proc/drbd")
-    expect("/Inconsistent" in state, f"the ballast is too small, for the catch-up has ended:\n{state}")
-    bed.heal()
-    stack.fail_over()
-    expect_equal("the large file on the standby", stack.inside("md5sum /named/ballast").checked().stdout, checksum)
+    with bed.cordoned(roles.third):
+        standby.cut_power()
+        checksum = stack.write_ballast(BALLAST_MEBIBYTES).checked().stdout
+        standby.power_on()
+        standby.until_booted()
+        until_partly_caught_up(standby)
+        standby.cut_power()
+        expect_unfinished_catch_up(roles.primary)
+        bed.heal()
+        stack.fail_over()
+    stack.expect_ballast(checksum)
 
 
 def until_drbd_shows(machine: Machine, state: str) -> None:
@@ -96,7 +98,7 @@ def unseen_failure(bed: Bed) -> None:
     both_ways = [(primary, roles.standby), (roles.standby, primary)]
     bed.make_leader(roles.third)
     bed.cut_links(both_ways)
-    slowly.until("the status to show the stale copy", lambda: stack.sync_state() != IN_SYNC)
+    stack.until_stale()
     stack.write_notes("early")
     primary.stop_node(signal.SIGKILL)
     bed.heal()
@@ -164,18 +166,6 @@ def agent_restart(bed: Bed) -> None:
                 expect_undisturbed(stack, roles, began, event)
 
 
-def fill_disk(machine: Machine) -> None:
-    # The allocation fails, and keeps all the space that it has found.
-    machine.attempt(f"fallocate --length 1T {FILLER}")
-    free_mebibytes = int(machine.run("df --block-size 1M --output=avail / | tail -1"))
-    expect(free_mebibytes <= NEARLY_NO_MEBIBYTES, f"{machine} still has {free_mebibytes} MiB")
-
-
-def empty_disks(bed: Bed) -> None:
-    for machine in bed.machines:
-        machine.run(f"rm -f {FILLER}")
-
-
 def full_disk(bed: Bed, side: str) -> None:
     """Writes may fail meanwhile. Those that were acknowledged must be on both copies afterwards."""
     stack = Stack(bed, (POSTGRES, SQLITE))
@@ -183,18 +173,18 @@ def full_disk(bed: Bed, side: str) -> None:
     roles = stack.until_protected()
     with stack.under_writes():
         began = time.monotonic()
-        fill_disk(roles.primary if side == "primary" else roles.standby)
+        filler.fill(roles.primary if side == "primary" else roles.standby)
         with ThreadPoolExecutor() as pool:
-            # A sparse image needs new blocks for this write, which may be held until there is room.
+            # A sparse image needs new blocks for this write, which is refused, or held until there is room.
             writing = pool.submit(stack.write_ballast, 64)
             time.sleep(FULL_SECONDS)
-            empty_disks(bed)
+            filler.remove(bed)
         ballast = writing.result()
         stack.expect_nothing_lost()
         gap = stack.longest_gap(began)
         stack.fail_over()
         if ballast.succeeded:
-            expect_equal("the large file", stack.inside("md5sum /named/ballast").checked().stdout, ballast.stdout)
+            stack.expect_ballast(ballast.stdout)
     passed(f"a large write {'succeeded' if ballast.succeeded else 'failed'}; the longest gap was {gap:.1f} s")
 
 

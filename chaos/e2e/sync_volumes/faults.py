@@ -7,12 +7,15 @@ from itertools import permutations
 from random import Random
 
 from e2e.harness.checks import expect
+from e2e.harness.kernels.bed import slowly
 from e2e.harness.kernels.machine import Machine
 from e2e.harness.wait import Wait
 from e2e.sync_volumes.stack import Roles, Stack
 
 # So much takes several seconds to catch up with.
 BALLAST_MEBIBYTES = 96
+# The target for the longest wait of a write when the standby is lost.
+STALL_SECONDS = 4
 
 
 @dataclass(frozen=True)
@@ -96,32 +99,40 @@ def one_way_machine(scene: Scene) -> Fault:
     return scene.cut_links(f"{scene.describe(machine)} cannot receive", [(other, machine) for other in others])
 
 
-def begin_catch_up(scene: Scene) -> None:
-    """Returns while the standby receives the writes that it has missed."""
-    standby = scene.roles.standby
-    scene.stack.bed.make_leader(scene.roles.third)
-    standby.cut_power()
-    scene.stack.until_steady()
-    scene.stack.write_ballast(BALLAST_MEBIBYTES).checked()
-    standby.power_on()
-    standby.until_booted()
+def begin_catch_up(stack: Stack, roles: Roles, mebibytes: int = BALLAST_MEBIBYTES) -> str:
+    """Returns while the standby receives the writes that it has missed, with the checksum of the ballast among them."""
+    standby = roles.standby
+    stack.bed.make_leader(roles.third)
+    # Otherwise the third machine would replace a standby that stays away for a minute.
+    with stack.bed.cordoned(roles.third):
+        standby.cut_power()
+        stack.until_steady()
+        checksum = stack.write_ballast(mebibytes).checked().stdout
+        standby.power_on()
+        standby.until_booted()
+        slowly.until(f"{standby} to have its disk again", lambda: " cs:" in standby.run("cat /proc/drbd"), interval=0.5)
     catching_up = f"{standby} to catch up by its difference"
-    Wait(120, interval=0.1).until(catching_up, lambda: "cs:SyncTarget" in standby.run("cat /proc/drbd"))
+    Wait(300, interval=0.1).until(catching_up, lambda: "cs:SyncTarget" in standby.run("cat /proc/drbd"))
+    return checksum
+
+
+def expect_unfinished_catch_up(survivor: Machine) -> None:
+    state = survivor.run("cat /proc/drbd")
+    expect("Inconsistent" in state, f"the ballast is too small, for the catch-up has ended:\n{state}")
 
 
 def standby_in_catch_up(scene: Scene) -> Fault:
-    begin_catch_up(scene)
+    begin_catch_up(scene.stack, scene.roles)
     began = time.monotonic()
     scene.roles.standby.cut_power()
     return Fault(f"{scene.describe(scene.roles.standby)} loses power while it catches up", began)
 
 
 def primary_in_catch_up(scene: Scene) -> Fault:
-    begin_catch_up(scene)
+    begin_catch_up(scene.stack, scene.roles)
     began = time.monotonic()
     scene.roles.primary.cut_power()
-    state = scene.roles.standby.run("cat /proc/drbd")
-    expect("ds:Inconsistent" in state, f"the ballast is too small, for the catch-up has ended:\n{state}")
+    expect_unfinished_catch_up(scene.roles.standby)
     description = f"{scene.describe(scene.roles.primary)} loses power while the standby catches up"
     return Fault(description, began, forbids_writes=True)
 

@@ -17,6 +17,7 @@ from e2e.harness.wait import Wait
 
 MACHINE_ACTIONS: dict[str, Callable[[Machine], None]] = {
     "off": Machine.cut_power,
+    "shut-down": Machine.shut_down,
     "boot": Machine.power_on,
     "freeze": Machine.freeze,
     "thaw": Machine.thaw,
@@ -75,6 +76,7 @@ def act(bed: Bed, words: list[str]) -> int:
         case ["drop", sender, receiver]:
             bed.cut_links([(bed.machine(sender), bed.machine(receiver))])
         case ["heal"]:
+            bed.unlimit_links()
             bed.heal()
         case [action, *names] if action in MACHINE_ACTIONS and names:
             for machine in select(bed, names):

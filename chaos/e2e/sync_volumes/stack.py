@@ -13,7 +13,7 @@ from e2e.harness.commands import Outcome
 from e2e.harness.kernels.bed import Bed, slowly
 from e2e.harness.kernels.machine import Machine
 from e2e.sync_volumes.clients import Client
-from e2e.sync_volumes.databases import POSTGRES, SQLITE, Database
+from e2e.sync_volumes.databases import POSTGRES, RABBITMQ, REDIS_ALWAYS, REDIS_DEFAULT, SQLITE, Database
 
 SYNCHRONOUS = {"survive": "node-loss", "standby": {"sync": True}}
 IN_SYNC = "SYNC_STATE_IN_SYNC"
@@ -23,6 +23,17 @@ SQLITE_SHELL = "exec sqlite3 -bail -cmd '.timeout 60000' /named/ledger.db 2>&1"
 SQLITE_SERVER = ["nc", "-ll", "-p", str(SQLITE.port), "-e", "sh", "-c", SQLITE_SHELL]
 # Before a crash recovery, PostgreSQL otherwise syncs its files one by one, which takes these machines ten seconds.
 POSTGRES_SERVER = ["start-postgres", "-c", "recovery_init_sync_method=syncfs"]
+REDIS_SERVER = ["redis-server", "--protected-mode", "no", "--dir", "/named", "--appendonly", "yes"]
+RABBITMQ_IMAGE = "quorate-stacks/rabbitmq:1"
+RABBITMQ_ENVIRONMENT = {
+    # It files its queues under this name.
+    "RABBITMQ_NODENAME": "rabbit@localhost",
+    # One scheduler that does not spin, and small tables. The default user may log in from outside, and slowly.
+    "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-setcookie drill +S 1:1 +SDcpu 1:1 +sbwt none +sbwtdcpu none +sbwtdio none"
+    " -rabbit loopback_users [] -rabbit handshake_timeout 60000",
+    "RABBITMQ_MAX_NUMBER_OF_PROCESSES": "32768",
+    "ERL_MAX_PORTS": "1024",
+}
 # Where the SQLite service mounts a named volume, a ./directory and an absolute path.
 DIRECTORIES = ("/named", "/project", "/path")
 
@@ -38,8 +49,19 @@ def service(image: str, port: int, **keys: object) -> dict[str, Any]:
     return {"image": f"quorate-test/{image}:1", "pull_policy": "never", "ports": [f"{port}:{port}"], **keys}
 
 
+def redis_service(database: Database, *options: str) -> dict[str, Any]:
+    command = [*REDIS_SERVER, "--port", str(database.port), *options]
+    return service("redis", database.port, volumes=[f"{database.name}:/named"], command=command)
+
+
+def rabbitmq_service() -> dict[str, Any]:
+    keys = {"volumes": [f"{RABBITMQ.name}:/var/lib/rabbitmq"], "environment": RABBITMQ_ENVIRONMENT, "init": True}
+    return service(RABBITMQ.name, RABBITMQ.port, **keys) | {"image": RABBITMQ_IMAGE}
+
+
 class Stack:
-    """All its data is in one group, so each fault hits every database. Change `project`, and call `up` again."""
+    """All its data is in one group, so each fault hits every database. Change `project`, and call `up` again.
+    Scripts run in the container of the last database. SQLite and Redis have their volume at /named."""
 
     def __init__(self, bed: Bed, databases: Sequence[Database] = (SQLITE,), name: str = "ledger") -> None:
         self.bed = bed
@@ -49,6 +71,9 @@ class Stack:
         services = {
             POSTGRES: service("postgres", POSTGRES.port, volumes=[f"postgres:{PGDATA}"], command=POSTGRES_SERVER),
             SQLITE: service("sqlite", SQLITE.port, volumes=["sqlite:/named"], command=SQLITE_SERVER, init=True),
+            REDIS_ALWAYS: redis_service(REDIS_ALWAYS, "--appendfsync", "always"),
+            REDIS_DEFAULT: redis_service(REDIS_DEFAULT),
+            RABBITMQ: rabbitmq_service(),
         }
         self.project: dict[str, Any] = {
             "name": name,
@@ -71,9 +96,9 @@ class Stack:
         path = f"/srv/{self.name}-{time.time_ns()}"
         self.project["services"][SQLITE.name]["volumes"] += ["./files:/project", f"{path}:/path"]
 
-    def attempt(self, *words: str) -> Outcome:
+    def attempt(self, *words: str, seconds: float = 600) -> Outcome:
         self.file.write_text(json.dumps(self.project, indent=2))
-        return self.bed.attempt("compose", "--file", self.file, *words)
+        return self.bed.attempt("compose", "--file", self.file, *words, seconds=seconds)
 
     def compose(self, *words: str) -> str:
         self.bed.note(f"{self.name}: compose {' '.join(words)}")
@@ -110,7 +135,18 @@ class Stack:
     def expect_nothing_lost(self) -> None:
         self.until_steady()
         for client in self.clients:
-            client.expect_nothing_lost()
+            if client.database.is_durable:
+                client.expect_nothing_lost()
+
+    def health(self) -> str:
+        status = json.loads(self.bed.attempt("status", "--stack", self.name, "-o", "json").stdout or "{}")
+        return str(status.get("stack", {}).get("health", "unknown")).removeprefix("STACK_HEALTH_").lower()
+
+    def alerts(self) -> set[tuple[str, str]]:
+        """The kind and start time of each alert about the volume, open or past."""
+        incidents = self.bed.document("notify", "history").get("incidents", [])
+        alerts = [alert for incident in incidents for alert in (incident["alert"], *incident.get("effects", []))]
+        return {(alert["kind"], alert["startTime"]) for alert in alerts if alert["subject"] == f"volume {self.volume}"}
 
     def inspect(self) -> Any:
         return self.bed.document("volume", "inspect", self.volume)["volume"]
@@ -143,13 +179,20 @@ class Stack:
         slowly.retry(self.report)
         return slowly.retry(self.roles)
 
-    def container(self, machine: Machine, database: Database = SQLITE) -> str:
+    def until_stale(self) -> None:
+        slowly.until("the status to show the stale copy", lambda: self.sync_state() != IN_SYNC)
+
+    def until_running_on(self, machine: Machine) -> None:
+        slowly.retry(lambda: self.container(machine))
+
+    def container(self, machine: Machine) -> str:
+        database = self.clients[-1].database
         running = machine.run(f"docker ps --quiet --no-trunc --filter label=quorate.job={self.name}-{database.name}")
         expect_equal(f"the number of {database.name} containers on {machine}", len(running.split()), 1)
         return running.strip()
 
     def inside(self, script: str) -> Outcome:
-        """Runs a script in the SQLite container, without the help of Quorate."""
+        """Runs a script in the container, without the help of Quorate."""
 
         def locate() -> tuple[Machine, str]:
             machine = self.primary()
@@ -162,7 +205,7 @@ class Stack:
         """Cuts the primary's power until the standby serves, which shows what that has."""
         roles = self.until_protected()
         roles.primary.cut_power()
-        slowly.retry(lambda: self.container(roles.standby))
+        self.until_running_on(roles.standby)
         self.bed.heal()
         expect_equal("the primary after the failover", self.until_protected().primary, roles.standby)
 
@@ -180,12 +223,23 @@ class Stack:
         write = f"dd if=/dev/urandom of=/named/ballast bs=1M count={mebibytes} conv=fsync status=none"
         return self.inside(f"{write}; md5sum /named/ballast")
 
+    def expect_ballast(self, checksum: str) -> None:
+        expect_equal("the large file", self.inside("md5sum /named/ballast").checked().stdout, checksum)
+
+    def free_mebibytes(self) -> int:
+        """What `df` shows in the volume."""
+        blocks, block_size = self.inside("stat -f -c '%a %S' /named").checked().stdout.split()
+        return int(blocks) * int(block_size) >> 20
+
+    def back_up_to(self, repository: str) -> None:
+        self.protect(SYNCHRONOUS | {"backup": {"target": repository, "passwordSecret": "restic"}})
+        self.project["secrets"] = {"restic": {"file": "./password"}}
+        (self.file.parent / "password").write_text("correct horse")
+
 
 def remove_leftovers(bed: Bed) -> None:
     """Removes the stacks and the data that an earlier scenario has left."""
-    for machine in bed.machines:
-        bed.quorate("node", "undrain", machine.name)
-        bed.quorate("node", "uncordon", machine.name)
+    bed.uncordon_all()
     for stack in bed.quorate("compose", "ls", "--quiet").split():
         name = stack.removeprefix("default/")
         bed.quorate("compose", "--project-name", name, "down", "--volumes", "--directories", "--yes")

@@ -87,10 +87,14 @@ def expect_refusal(bed: Bed, remedy: str) -> None:
     passed(f"refused:\n{done.output.strip()}")
 
 
+def hide_tools(machine: Machine, paths: str) -> None:
+    machine.run(f"mkdir /root/hidden; mv {paths} /root/hidden; sync")
+
+
 def restore_tools(bed: Bed) -> None:
     for machine in bed.machines:
         if machine.attempt("test -d /root/hidden").succeeded:
-            machine.run("mv /root/hidden/* /usr/sbin; rmdir /root/hidden")
+            machine.run("mv /root/hidden/* /usr/sbin; rmdir /root/hidden; sync")
             machine.restart_node()
     bed.until_healthy()
 
@@ -98,7 +102,7 @@ def restore_tools(bed: Bed) -> None:
 def no_tools(bed: Bed) -> None:
     """Without drbd-utils, `up` names a node and the package, and changes nothing."""
     for machine in bed.machines:
-        machine.run(f"mkdir /root/hidden; mv {TOOLS} /root/hidden")
+        hide_tools(machine, TOOLS)
         machine.restart_node()
         bed.until_healthy()
     expect_refusal(bed, "drbd-utils")

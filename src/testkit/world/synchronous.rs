@@ -7,6 +7,7 @@ mod checks;
 mod client;
 mod faults;
 mod kernel;
+mod lies;
 mod mutants;
 mod writes;
 
@@ -25,6 +26,7 @@ use quorate_state::{
 pub use self::mutants::Mutant;
 pub(super) use self::writes::Writes;
 use super::{Failure, Workload, World};
+use crate::counters::Sometimes;
 
 const NODES: usize = 3;
 const NAMESPACE: &str = "default";
@@ -47,6 +49,7 @@ pub(super) struct Simulation {
     hosts: [agents::Host; NODES],
     client: client::Client,
     faults: faults::Faults,
+    lies: lies::Lies,
     mutant: Option<Mutant>,
 }
 
@@ -174,6 +177,9 @@ impl World {
         for (what, text) in std::mem::take(&mut self.synchronous.kernel.log) {
             self.counters.record(what);
             self.line(|| format!("kernel: {}: {text}", what.as_str()));
+            if what == Sometimes::ResyncBegan {
+                self.fail(self.unproven_source());
+            }
         }
     }
 }

@@ -1,6 +1,9 @@
 //! Synchronous standby copies: what the leader does about them, and what it says. The simulator has their faults.
 
-use quorate_model::{JobSpec, Name, NodeId, NodeStatus, disk::DiskClaim};
+use quorate_model::{
+    JobSpec, Name, NodeId, NodeStatus,
+    disk::{DiskClaim, DiskFault, DiskStamp},
+};
 use quorate_orchestrator::{
     promises::admission,
     volumes::{ideal_disks, moves, standby::problems},
@@ -63,6 +66,10 @@ fn deployed(sync: bool) -> Scenario {
     ["n0", "n1", "n2"].into_iter().for_each(|node| report_obstacle(&mut s, node, ""));
     s.job = s.cluster.submit(spec(sync));
     lead(&mut s, 20);
+    if sync {
+        build_standby(&mut s);
+        lead(&mut s, 1);
+    }
     keep(&mut s.cluster, None);
     assert_eq!(places(&s), PROTECTED);
     s
@@ -205,20 +212,47 @@ fn a_standby_that_is_up_but_out_of_reach_is_replaced_too() {
     assert_eq!(places(&s), "Standby@n2 web.data.0@n0");
 }
 
-/// Reports this about the mounted primary on n0.
-fn report_primary(s: &mut Scenario, status: DiskStatus) {
-    let pair = pairs(s).into_iter().find(|pair| pair.primary().node == "n0").unwrap();
-    let status = DiskStatus {
-        id: pair.primary().id.clone(),
-        namespace: pair.namespace.clone(),
-        session: pair.session,
-        is_mounted: true,
-        ..status
-    };
+#[test]
+fn a_standby_that_is_still_being_prepared_gets_its_minute_only_afterwards() {
+    let mut s = deployed(true);
+    report_standby(&mut s, DiskStatus { fault: DiskFault::Removed.into(), ..Default::default() });
+    report_primary(&mut s, DiskStatus::default());
+    volume_copies::lead(&mut s, 200);
+    assert_eq!(places(&s), PROTECTED);
+
+    build_standby(&mut s);
+    volume_copies::lead(&mut s, 55);
+    assert_eq!(places(&s), PROTECTED);
+    volume_copies::lead(&mut s, 10);
+    has(&places(&s), "Standby@n2");
+}
+
+/// Reports this about the disk on a node.
+fn report_disk(s: &mut Scenario, node: &str, status: DiskStatus) {
+    let order = orders::of_node(state(s), node).keep.remove(0);
+    let status = DiskStatus { id: order.id, namespace: order.namespace, session: order.session, ..status };
     s.run(
-        Action::ReportDisks(DiskReport { node: "n0".into(), disks: vec![status], ..Default::default() }),
+        Action::ReportDisks(DiskReport { node: node.into(), disks: vec![status], ..Default::default() }),
         0,
     );
+}
+
+/// For the mounted primary on n0.
+fn report_primary(s: &mut Scenario, status: DiskStatus) {
+    report_disk(s, "n0", DiskStatus { is_mounted: true, ..status });
+}
+
+/// For the standby on n1.
+fn report_standby(s: &mut Scenario, status: DiskStatus) {
+    report_disk(s, "n1", status);
+}
+
+/// Has the primary propose a seed, and the standby report that it was built from that.
+fn build_standby(s: &mut Scenario) {
+    report_primary(s, DiskStatus { secret: "c0ffee".into(), ..Default::default() });
+    let seed = pairs(s)[0].seed.as_ref().unwrap().id;
+    let stamp = Some(DiskStamp { number: 1, doubted: 0, seed });
+    report_standby(s, DiskStatus { stamp, ..Default::default() });
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! Synchronous disks: what their pairs record when claims, promotions, moves, deletions and restores meet.
 
+mod evidence;
+
 use quorate_base::id::ClusterId;
 use quorate_model::{
-    Epoch, JobSpec, Mount, NodeStatus, Resources, TaskState, Term, Volume, VolumeOptions,
-    disk::{DiskClaim, DiskRole, SyncState},
+    ClusterVersion, Epoch, JobSpec, Mount, NodeStatus, Resources, TaskState, Term, Volume, VolumeOptions,
+    disk::{DiskClaim, DiskRole, DiskStamp, SyncState},
     options::{MountOptions, StandbyOptions},
 };
 use quorate_proto::{
@@ -34,7 +36,11 @@ fn act(lab: &mut Lab, action: Action) {
 
 /// Two nodes that can have synchronous disks.
 fn cluster() -> Lab {
-    let mut lab = Lab::new();
+    cluster_at(ClusterVersion::NEWEST)
+}
+
+fn cluster_at(version: ClusterVersion) -> Lab {
+    let mut lab = Lab::at_version(version);
     let mut settings = lab.state.network_settings().clone();
     settings.mode = "overlay".into();
     lab.done(network_operation::Action::Configure(settings).into()).unwrap();
@@ -75,7 +81,11 @@ fn database(volume: Volume) -> JobSpec {
 
 /// A task that runs on n1, whose volume has a standby on n2 that is in sync.
 fn in_sync() -> Lab {
-    let mut lab = cluster();
+    in_sync_at(ClusterVersion::NEWEST)
+}
+
+fn in_sync_at(version: ClusterVersion) -> Lab {
+    let mut lab = cluster_at(version);
     let options = VolumeOptions { managed: true, ..Default::default() };
     let job = lab.job(database(Volume::Named { source: DATA.into(), options })).unwrap();
     create(&mut lab, job, 1);
@@ -88,6 +98,7 @@ fn in_sync() -> Lab {
     act(&mut lab, Action::CreateStandby(standby));
     create_volumes(&mut lab);
     link(&mut lab);
+    build_standby(&mut lab);
     let claim = claim(&pair(&lab), DiskClaim::InSync);
     act(&mut lab, claim);
     assert_eq!(layout(&lab), (vec!["n1".to_owned(), "n2".to_owned()], SyncState::InSync));
@@ -119,14 +130,13 @@ fn copies(lab: &Lab) -> Vec<(CopyRole, String, String)> {
 
 /// A report of the primary, in the session of `seen`.
 fn report(seen: &DiskPair, status: DiskStatus) -> Action {
-    let primary = seen.primary();
+    report_on(seen, seen.primary(), status)
+}
+
+fn report_on(seen: &DiskPair, disk: &PairedDisk, status: DiskStatus) -> Action {
     let status =
-        DiskStatus { id: primary.id.clone(), namespace: NAMESPACE.into(), session: seen.session, ..status };
-    Action::ReportDisks(pb::DiskReport {
-        node: primary.node.clone(),
-        disks: vec![status],
-        ..Default::default()
-    })
+        DiskStatus { id: disk.id.clone(), namespace: NAMESPACE.into(), session: seen.session, ..status };
+    Action::ReportDisks(pb::DiskReport { node: disk.node.clone(), disks: vec![status], ..Default::default() })
 }
 
 fn claim(seen: &DiskPair, claim: DiskClaim) -> Action {
@@ -373,6 +383,14 @@ fn link(lab: &mut Lab) {
     let status = DiskStatus { is_mounted: true, secret: SECRET.into(), ..Default::default() };
     let proposal = report(&pair(lab), status);
     act(lab, proposal);
+}
+
+/// Has the standby report that it was built from the pair's seed.
+fn build_standby(lab: &mut Lab) {
+    let (pair, standby) = (pair(lab), standby(lab));
+    let seed = pair.seed.as_ref().map_or(0, |seed| seed.id);
+    let stamp = Some(DiskStamp { number: standby.stamp_number() + 1, doubted: 0, seed });
+    act(lab, report_on(&pair, &standby, DiskStatus { stamp, ..Default::default() }));
 }
 
 fn report_catch_up(lab: &mut Lab) {

@@ -81,12 +81,12 @@ fn seeds_with_synchronous_volumes_keep_every_invariant() {
 #[test]
 fn rare_histories_keep_every_invariant() {
     let histories = [
-        (6_000_000_000_000_156, "a primary's disk fails just as its standby has caught up"),
-        (6_000_000_000_000_526, "a standby is replaced while the primary's disk has failed"),
-        (6_000_000_000_000_706, "a standby is replaced while the primary catches up from it"),
-        (6_000_000_000_001_055, "a conversion finds a standby copy on its own node"),
-        (6_000_000_000_202_333, "a standby's disk fails while the primary cannot reach it"),
-        (6_000_000_000_001_525, "a synchronous volume moves right after its failover"),
+        (6_000_000_000_000_066, "a report of damage arrives after the standby was built anew"),
+        (6_000_000_000_000_069, "an outdated primary must send to a standby that is recorded as in sync"),
+        (6_000_000_000_000_077, "a damaged disk is promoted after an error of the file system"),
+        (6_000_000_000_000_105, "a primary's disk fails before its standby has been compared"),
+        (6_000_000_000_000_148, "a disk on trial is suspended before it is mounted"),
+        (6_274_225_514_730_290, "an error of the file system is found before the damage to its disk"),
         (37_768_346_715_931, "a global job is updated before its first task is known to run"),
         (1_106_507_957_193_260, "a service that preempted in vain is stopped and started again"),
         (2_242_471_725_647_165, "a service is scaled up while only a superseded canary serves"),
@@ -148,10 +148,6 @@ fn rare_histories_keep_every_invariant() {
         (1_202_688_580_326_225, "a task follows the stable version's rules after two failed deployments"),
         (5_183_460_764_783_060, "a witness has the successor of a user's promotion, and loses its leader"),
         (2_183_460_764_782_981, "an update excludes the node of a task that a later version's rules placed"),
-        (
-            6_107_923_275_567_039,
-            "a standby that has caught up unrecorded is replaced after the primary's failure",
-        ),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

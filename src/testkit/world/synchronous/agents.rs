@@ -1,12 +1,13 @@
-//! The agents' part: orders, reports and steps. [`Memory`] makes every decision.
+//! The agents' part: orders, reports and steps. [`quorate_model::disk::Memory`] makes every decision.
 //!
 //! Orders and reports travel independently here, which allows more interleavings than the product's long poll.
 
+mod evidence;
+mod worker;
+
 use std::collections::BTreeMap;
 
-use quorate_model::disk::{
-    Data, DiskClaim, DiskOrder, DiskRole, Found, Link, Memory, Step, SyncState, may_pair, take_down,
-};
+use quorate_model::disk::{Data, DiskClaim, DiskOrder, DiskRole, Found, Step, SyncState, take_down};
 use quorate_state::{
     pb::{DiskReport, volume_operation::Action},
     volume::{
@@ -16,7 +17,8 @@ use quorate_state::{
 };
 use quorate_wire::agent::{DiskStatus, SyncDisksResponse, VolumeStatus};
 
-use super::{TICK_MS, World, faults::Kind, mutants};
+use self::worker::Worker;
+use super::{Mutant, TICK_MS, World, faults::Kind, mutants};
 use crate::counters::Sometimes;
 
 /// How often an unchanged report is sent again, in milliseconds.
@@ -36,9 +38,9 @@ pub(super) struct Host {
 #[derive(Default)]
 struct Process {
     life: u64,
-    disks: BTreeMap<String, (DiskOrder, Memory)>,
+    disks: BTreeMap<String, Worker>,
     delete: Vec<String>,
-    /// The steps that it has decided on, and runs in the next tick.
+    /// The steps towards a deletion that it has decided on, and runs in the next tick.
     decided: Vec<(DiskOrder, Step)>,
     /// The count of changes at which it last read its orders.
     read_at: Option<u64>,
@@ -61,18 +63,43 @@ impl World {
         for (order, step) in std::mem::take(&mut process.decided) {
             self.execute(machine, &order, step);
         }
-        if self.leader().is_some() && self.is_reachable(self.term, machine) {
+        self.for_each_worker(machine, |world, worker| {
+            if let Some(step) = worker.decided.take() {
+                world.take_step(machine, worker, step);
+            }
+        });
+        let has_leader = self.leader().is_some() && self.is_reachable(self.term, machine);
+        if has_leader {
             self.receive_orders(machine);
+        }
+        self.for_each_worker(machine, Self::attend);
+        if has_leader {
             self.send_report(machine);
         }
-        self.decide(machine);
+        self.decide_deletions(machine);
+    }
+
+    fn for_each_worker(&mut self, machine: usize, mut work: impl FnMut(&mut Self, &mut Worker)) {
+        let mut workers = std::mem::take(&mut self.synchronous.hosts[machine].process.disks);
+        workers.values_mut().for_each(|worker| work(self, worker));
+        self.synchronous.hosts[machine].process.disks = workers;
+    }
+
+    /// Whether an agent lets a task start on a disk.
+    pub(super) fn offers_disk(&self, machine: usize, id: &str) -> bool {
+        self.synchronous.hosts[machine].process.disks.get(id).is_some_and(|worker| {
+            let order = &worker.order;
+            let is_on_trial = order.is_on_trial && self.synchronous.mutant != Some(Mutant::ServesDuringTrial);
+            order.role() == DiskRole::Primary && !order.release && !is_on_trial
+        })
     }
 
     /// A manager reads orders with the consent of a quorum, so they are current when they leave it.
     fn receive_orders(&mut self, machine: usize) {
         let process = &self.synchronous.hosts[machine].process;
         if process.incoming.is_none() && process.read_at != Some(self.changes) {
-            let orders = orders::of_node(&self.state, self.agents[machine].name.as_str());
+            let mut orders = orders::of_node(&self.state, self.agents[machine].name.as_str());
+            orders.keep.iter_mut().for_each(|order| self.mutate_order(order));
             let arrival = self.now + self.draw_delay();
             let process = &mut self.synchronous.hosts[machine].process;
             process.incoming = Some((arrival, orders));
@@ -87,9 +114,10 @@ impl World {
             let followed = role_changed_ms.entry(order.id.clone()).or_default();
             if order.role_changed_ms >= *followed {
                 *followed = order.role_changed_ms;
-                let memory = known.remove(&order.id).map(|(_, memory)| memory);
-                let memory = memory.unwrap_or_else(|| mutants::memory(self.synchronous.mutant, &order));
-                process.disks.insert(order.id.clone(), (order, memory));
+                let first = || Worker::new(order.clone(), mutants::memory(self.synchronous.mutant, &order));
+                let mut worker = known.remove(&order.id).unwrap_or_else(first);
+                worker.order = order;
+                process.disks.insert(worker.order.id.clone(), worker);
             }
         }
         process.delete = orders.delete;
@@ -98,13 +126,13 @@ impl World {
     fn found(&self, order: &DiskOrder) -> Found {
         let kernel = &self.synchronous.kernel;
         let Some(index) = kernel.find(&order.id) else { return Found::Nothing };
-        kernel.device(index, order.link.as_ref()).map_or(Found::Files, Found::Device)
+        let unattached = if kernel.disks[index].files.are_removed { Found::Nothing } else { Found::Files };
+        kernel.device(index, order.link.as_ref()).map_or(unattached, Found::Device)
     }
 
     fn send_report(&mut self, machine: usize) {
         let mut disks = std::mem::take(&mut self.synchronous.hosts[machine].process.disks);
-        let statuses =
-            disks.values_mut().map(|(order, memory)| self.status(machine, order, memory)).collect();
+        let statuses = disks.values_mut().map(|worker| self.status(machine, worker)).collect();
         let is_gone = |id: &&String| self.synchronous.kernel.find(id).is_none();
         let report = DiskReport {
             node: self.agents[machine].name.to_string(),
@@ -112,12 +140,14 @@ impl World {
             disks: statuses,
             deleted: self.synchronous.hosts[machine].process.delete.iter().filter(is_gone).cloned().collect(),
         };
-        let is_new_claim = |(status, (order, _)): (&DiskStatus, &(DiskOrder, Memory))| match status.claim() {
-            DiskClaim::InSync => order.state() != SyncState::InSync,
-            DiskClaim::Alone => true,
+        let is_new_claim = |(status, worker): (&DiskStatus, &Worker)| match status.claim() {
+            DiskClaim::InSync => worker.order.state() != SyncState::InSync,
+            DiskClaim::Alone | DiskClaim::Unable => true,
             DiskClaim::Outdated | DiskClaim::Unspecified => false,
         };
         let has_new_claim = report.disks.iter().zip(disks.values()).any(is_new_claim);
+        let alone = report.disks.iter().filter(|status| status.claim() == DiskClaim::Alone);
+        self.synchronous.lies.alone_claims.extend(alone.map(|status| (status.id.clone(), status.session)));
         let process = &mut self.synchronous.hosts[machine].process;
         process.disks = disks;
         let last = process.last_report.as_ref().filter(|(_, last)| *last == report);
@@ -131,32 +161,6 @@ impl World {
         if has_new_claim && !is_repetition {
             self.offer_claim(machine);
         }
-    }
-
-    fn status(&self, machine: usize, order: &DiskOrder, memory: &mut Memory) -> DiskStatus {
-        let found = self.found(order);
-        let mut status = DiskStatus {
-            id: order.id.clone(),
-            namespace: order.namespace.clone(),
-            session: order.session,
-            claim: memory.claim(order, found).into(),
-            ..DiskStatus::default()
-        };
-        let is_primary = order.role() == DiskRole::Primary;
-        if may_pair(order, found) {
-            status.secret = format!("n{machine}life{}session{}", self.agents[machine].life, order.session);
-        }
-        let Found::Device(device) = found else { return status };
-        let kernel = &self.synchronous.kernel;
-        let is_sending = kernel.find(&order.id).is_some_and(|index| kernel.disks[index].is_sync_source());
-        status.is_mounted = device.is_mounted;
-        status.is_connected = matches!(device.link, Link::Connected(_));
-        status.is_released = order.release && !device.is_primary;
-        status.percent = (is_primary && is_sending).then_some(50);
-        if device.data == Data::Failed {
-            status.error = "its disk has failed".to_owned();
-        }
-        status
     }
 
     fn deliver_reports(&mut self, machine: usize) {
@@ -180,17 +184,9 @@ impl World {
         }
     }
 
-    fn decide(&mut self, machine: usize) {
-        let mut disks = std::mem::take(&mut self.synchronous.hosts[machine].process.disks);
-        let step_for = |(order, memory): &mut (DiskOrder, Memory)| {
-            let found = self.found(order);
-            let step = mutants::step(self.synchronous.mutant, order, found, memory.next(order, found));
-            Some((order.clone(), step?))
-        };
-        let mut decided: Vec<_> = disks.values_mut().filter_map(step_for).collect();
-        let process = &mut self.synchronous.hosts[machine].process;
-        process.disks = disks;
-        for id in process.delete.clone() {
+    fn decide_deletions(&mut self, machine: usize) {
+        let mut decided = Vec::new();
+        for id in self.synchronous.hosts[machine].process.delete.clone() {
             let order = DiskOrder { id, ..DiskOrder::default() };
             match (self.found(&order), self.synchronous.kernel.find(&order.id)) {
                 (Found::Device(device), _) => decided.push((order, take_down(device))),
@@ -214,8 +210,8 @@ impl World {
         if matches!(step, Step::Abort | Step::Evict) {
             users.into_iter().for_each(|task| self.kill(machine, task, "its disk was taken away"));
         }
-        if let Some((_, memory)) = self.synchronous.hosts[machine].process.disks.get_mut(id) {
-            memory.has_outdated = step == Step::Outdate || (memory.has_outdated && step != Step::Attach);
+        if step == Step::Attach {
+            self.synchronous.lies.note_attachment(id);
         }
         let kernel = &mut self.synchronous.kernel;
         let metadata = kernel.find(id).map(|index| kernel.disks[index].data);
@@ -225,7 +221,8 @@ impl World {
         let is_suspended = matches!(found, Found::Device(device) if device.is_suspended);
         self.counters.record_if(is_suspended && step == Step::Resume, Sometimes::ResumedAlone);
         self.counters.record_if(is_suspended && step == Step::Abort, Sometimes::SuspendedWritesAborted);
-        self.counters.record_if(step == Step::Outdate, Sometimes::FailedDiskOutdated);
+        let has_failed = matches!(found, Found::Device(device) if device.data == Data::Failed);
+        self.counters.record_if(has_failed && step == Step::Outdate, Sometimes::FailedDiskOutdated);
         self.offer_step(machine);
     }
 
@@ -244,6 +241,10 @@ impl World {
         let volatile = kernel.find(id).map(|index| &kernel.disks[index].volatile);
         let is_standby = volume.role() == Some(CopyRole::Standby);
         status.created |= volatile.is_some_and(|one| is_standby || one.is_mounted);
-        status.disk_failed = !is_standby && volatile.is_some_and(|one| one.is_mounted && one.has_failed);
+        let has_failed = volatile.is_some_and(|one| one.is_mounted && one.has_failed && !one.is_aborted);
+        status.disk_failed = !is_standby && has_failed;
+        let worker = self.synchronous.hosts.iter().find_map(|host| host.process.disks.get(id));
+        status.lost = worker.is_some_and(|worker| worker.is_lost(self.found(&worker.order)));
+        status.error = if status.lost { "its files are gone".to_owned() } else { String::new() };
     }
 }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{TaskId, disk::Data};
+use quorate_model::{
+    TaskId,
+    disk::{Data, DiskFault},
+};
 use quorate_state::{
     Applied, Command, Envelope, State,
     pb::{VolumeRecord, operation::Area, volume_operation::Action},
@@ -16,6 +19,7 @@ pub(super) const LOST_WRITE: &str = "no acknowledged write is lost";
 pub(super) const FALSE_RECORD: &str = "a standby that may be promoted has every acknowledged write";
 pub(super) const TWO_WRITERS: &str = "only one disk of a pair can complete writes";
 pub(super) const STALE_PROMOTION: &str = "no stale or syncing copy is promoted automatically";
+pub(super) const UNPROVEN_SOURCE: &str = "no disk on trial overwrites the last good one before it is mounted";
 pub(super) const TWO_REACHABLE: &str = "no replaced task is reachable once its successor may start";
 
 impl World {
@@ -50,14 +54,26 @@ impl World {
     }
 
     /// The record of the cluster may be behind if the standby's own metadata, or its kernel, knows better.
+    /// The standby of a trial is promoted if that fails.
     fn false_record(&self) -> Option<(&'static str, String)> {
         let kernel = &self.synchronous.kernel;
-        let standby = pair(&self.state).filter(|pair| pair.is_in_sync())?.standby.as_ref()?;
-        let disk = &kernel.disks[kernel.find(&standby.id)?];
-        let is_promotable = disk.data == Data::UpToDate && !disk.volatile.has_failed;
+        let pair = pair(&self.state).filter(|pair| pair.is_in_sync() || pair.is_on_trial)?;
+        let standby = pair.standby.as_ref().filter(|standby| !standby.fault().is_damage())?;
+        let disk = kernel.disk(&standby.id)?;
+        let is_promotable = disk.data == Data::UpToDate
+            && !disk.volatile.has_failed
+            && !self.synchronous.lies.excuse(&standby.id, pair.session);
         let number =
             disk.writes.first_missing(&self.synchronous.client.acknowledged).filter(|_| is_promotable)?;
         Some((FALSE_RECORD, format!("{} on {} lacks write {number}", standby.id, standby.node)))
+    }
+
+    /// For a resync that has just begun.
+    pub(super) fn unproven_source(&self) -> Option<(&'static str, String)> {
+        let pair = pair(&self.state).filter(|pair| pair.is_on_trial)?;
+        let primary = self.synchronous.kernel.disk(&pair.primary().id)?;
+        let is_overwriting = primary.is_sync_source() && !primary.volatile.is_mounted;
+        is_overwriting.then(|| (UNPROVEN_SOURCE, format!("{} on n{} does", primary.id, primary.machine)))
     }
 
     /// For a task that runs, or that waits for nothing but its disk.
@@ -99,6 +115,10 @@ impl World {
             }
             (Some(Action::Promote(_)), Some(old), _) => {
                 self.counters.record(Sometimes::StandbyTookOver);
+                self.counters.record_if(old.is_on_trial, Sometimes::TrialWentBack);
+                self.counters.record_if(old.primary().fault().is_damage(), Sometimes::DamagedPrimaryReplaced);
+                let is_unable = matches!(old.primary().fault(), DiskFault::FileSystem | DiskFault::Unusable);
+                self.counters.record_if(is_unable, Sometimes::UnablePrimaryReplaced);
                 let is_standby =
                     old.standby.as_ref().is_some_and(|disk| new_place == Some(Place::Disk(disk.id.clone())));
                 if !old.is_in_sync() || !is_standby {
@@ -112,6 +132,9 @@ impl World {
             }
             (Some(Action::Step(_)), None, Some(_)) => self.counters.record(Sometimes::SyncTurnedOn),
             (Some(Action::Step(_)), Some(_), None) => self.counters.record(Sometimes::SyncTurnedOff),
+            (Some(Action::ReportDisks(_)), Some(old), Some(new)) => {
+                self.counters.record_if(!old.awaits_seed && new.awaits_seed, Sometimes::StandbyRenewed);
+            }
             (Some(Action::CreateStandby(_)), ..) => {
                 self.counters.record_if(has_new_standby, Sometimes::StandbyReplaced)
             }

@@ -73,7 +73,7 @@ impl World {
         let kernel = &self.synchronous.kernel;
         match place {
             Place::Plain(id) => Some(self.synchronous.client.plain.get(id).cloned().unwrap_or_default()),
-            Place::Disk(id) => kernel.read(kernel.find(id)?).cloned(),
+            Place::Disk(id) => kernel.read(kernel.find(id)?),
         }
     }
 
@@ -147,7 +147,12 @@ impl World {
         let Some(place) = known.or_else(|| volume_of(&self.state).filter(is_here).map(Place::of)) else {
             return true;
         };
-        let is_ready = self.read(&place).is_some() && !self.synchronous.kernel.is_frozen[machine];
+        let is_offered = match &place {
+            Place::Plain(_) => true,
+            Place::Disk(id) => self.offers_disk(machine, id),
+        };
+        let is_ready =
+            is_offered && self.read(&place).is_some() && !self.synchronous.kernel.is_frozen[machine];
         self.synchronous.client.mounts.insert(task, place);
         !is_ready
     }

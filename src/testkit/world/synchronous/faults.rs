@@ -1,15 +1,23 @@
 //! The faults of the synchronous workload. They overlap, and some begin right at an agent's step or claim.
 //!
-//! One combination is left out, because no agent could handle it: DRBD does not record the failure of a disk, so the agent must
-//! do that before the machine loses power. See [`World::is_possible`].
+//! DRBD does not record the failure of a disk, so an agent must. A power cut before it has is left out unless the disk is the
+//! primary, no other fault is active, and the machine stays off until the standby has reported that it has taken writes alone.
+//! Otherwise nothing that the cluster can reach knows of those writes. For the same reason, a standby whose failure is
+//! unrecorded keeps its power: only its primary knows that it has gone on alone. See [`World::is_possible`].
+//!
+//! [`super::lies`] has the faults that spoil a copy, and the combinations with those that are left out.
 
 use quorate_state::pb::{NodeDrain, NodeUndrain, rollout_operation::Kind as Rollout};
 
-use super::{Failure, NODES, SETUP_MS, World, pair};
-use crate::generate::pick;
+use super::{Failure, NODES, SETUP_MS, World, kernel::Disk, pair};
+use crate::{counters::Sometimes, generate::pick};
 
 /// Requests that were sent during the faults have had their response after this long, in milliseconds.
 const REQUESTS_MS: u64 = 15_000;
+/// The cluster has got over a fault after this long, in milliseconds.
+const AFTERMATH_MS: u64 = 5_000;
+/// The longest that a machine stays off for its standby's report, in milliseconds.
+const WITNESS_MS: u64 = 20_000;
 /// The longest durations of faults, in milliseconds: around the timeouts of the kernel, of a node, of a lease and of a standby.
 const SPANS_MS: [u64; 8] = [1_500, 4_000, 4_000, 9_000, 14_000, 14_000, 30_000, 100_000];
 
@@ -35,13 +43,17 @@ pub(super) enum Kind {
     StaleOrders,
     /// Its disks keep failing, as they do on a full file system.
     BadDisk,
+    CannotAttach,
+    CannotMount,
+    /// Its mounted file systems become read-only, once.
+    FileSystemError,
     Drain,
     /// `standby.sync` is changed, and changed back afterwards.
     Conversion,
 }
 
 /// Each is drawn as often as it is listed.
-const KINDS: [Kind; 21] = [
+const KINDS: [Kind; 24] = [
     Kind::PowerCut,
     Kind::PowerCut,
     Kind::PowerCut,
@@ -61,6 +73,9 @@ const KINDS: [Kind; 21] = [
     Kind::StaleOrders,
     Kind::BadDisk,
     Kind::BadDisk,
+    Kind::CannotAttach,
+    Kind::CannotMount,
+    Kind::FileSystemError,
     Kind::Drain,
     Kind::Conversion,
 ];
@@ -79,6 +94,9 @@ pub(super) struct Faults {
     active: Vec<Fault>,
     /// Those that begin at the end of this tick.
     due: Vec<Fault>,
+    last_ended_at: u64,
+    /// The machine that has lost power with an unrecorded failure of its primary, and until when it may be kept off.
+    unwitnessed: Option<(usize, u64)>,
 }
 
 /// Probabilities and delays. The default has no faults.
@@ -87,6 +105,7 @@ struct Profile {
     per_tick: f64,
     per_step: f64,
     per_claim: f64,
+    lie_per_tick: f64,
     /// That a report or a plan takes seconds.
     lateness: f64,
     max_delay_ms: u64,
@@ -97,7 +116,11 @@ impl Faults {
         self.active.iter().any(|fault| fault.kind == kind && fault.machine == machine)
     }
 
-    fn has_anywhere(&self, kind: Kind) -> bool {
+    pub(super) fn is_quiet(&self, now: u64) -> bool {
+        self.active.is_empty() && now >= self.last_ended_at + AFTERMATH_MS
+    }
+
+    pub(super) fn has_anywhere(&self, kind: Kind) -> bool {
         self.active.iter().any(|fault| fault.kind == kind)
     }
 }
@@ -106,9 +129,10 @@ impl World {
     pub(super) fn begin_faults(&mut self) {
         let rng = &mut self.rng;
         self.synchronous.faults.profile = Profile {
-            per_tick: pick(rng, &[0.005, 0.01, 0.02], 0.0),
+            per_tick: pick(rng, &[0.001, 0.005, 0.01, 0.02], 0.0),
             per_step: pick(rng, &[0.0, 0.03, 0.1], 0.0),
             per_claim: pick(rng, &[0.0, 0.2, 0.4], 0.0),
+            lie_per_tick: pick(rng, &[0.0, 0.01, 0.05], 0.0),
             lateness: pick(rng, &[0.0, 0.05, 0.2], 0.0),
             max_delay_ms: pick(rng, &[100, 300, 1_200], 0),
         };
@@ -175,11 +199,24 @@ impl World {
         let any = self.rng.below(NODES as u64) as usize;
         let machine = suspect.or(primary).filter(|_| self.rng.chance(0.5)).unwrap_or(any);
         let kind = pick(&mut self.rng, &KINDS, Kind::PowerCut);
+        let fault = self.draw_span(kind, machine);
+        self.synchronous.faults.due.push(fault);
+    }
+
+    fn draw_span(&mut self, kind: Kind, machine: usize) -> Fault {
         let longest = pick(&mut self.rng, &SPANS_MS, 0);
         // A move needs a while.
         let least = if matches!(kind, Kind::Drain | Kind::Conversion) { 10_000 } else { 0 };
-        let ends_at = self.now + least + self.rng.between(longest / 3, longest);
-        self.synchronous.faults.due.push(Fault { kind, machine, ends_at });
+        Fault { kind, machine, ends_at: self.now + least + self.rng.between(longest / 3, longest) }
+    }
+
+    /// Begins a fault at once, if that is possible.
+    pub(super) fn strike(&mut self, kind: Kind, machine: usize) {
+        let fault = self.draw_span(kind, machine);
+        if self.is_possible(fault) {
+            self.begin_fault(fault);
+            self.rewire();
+        }
     }
 
     pub(super) fn run_faults(&mut self) {
@@ -187,9 +224,13 @@ impl World {
             self.draw_fault(None);
         }
         let now = self.now;
-        let ended: Vec<Fault> =
-            self.synchronous.faults.active.extract_if(.., |one| one.ends_at <= now).collect();
-        let has_changes = !ended.is_empty() || !self.synchronous.faults.due.is_empty();
+        let is_witnessed = !self.awaits_witness();
+        let faults = &mut self.synchronous.faults;
+        faults.unwitnessed.take_if(|(_, until)| is_witnessed || *until <= now);
+        let kept_off = faults.unwitnessed.map(|(machine, _)| (Kind::PowerCut, machine));
+        let is_over = |one: &mut Fault| one.ends_at <= now && Some((one.kind, one.machine)) != kept_off;
+        let ended: Vec<Fault> = faults.active.extract_if(.., is_over).collect();
+        let has_changes = !ended.is_empty() || !faults.due.is_empty();
         ended.into_iter().for_each(|fault| self.end_fault(fault));
         for fault in std::mem::take(&mut self.synchronous.faults.due) {
             if self.is_possible(fault) {
@@ -200,19 +241,45 @@ impl World {
             self.rewire();
         }
         self.fail_bad_disks();
+        self.run_lies(self.synchronous.faults.profile.lie_per_tick);
     }
 
-    /// A machine keeps its power while a disk has failed and its metadata does not say so.
     fn is_possible(&self, Fault { kind, machine, .. }: Fault) -> bool {
         let faults = &self.synchronous.faults;
         let mut hidden = self.synchronous.kernel.disks.iter().filter(|disk| disk.hides_failure());
         let is_allowed = match kind {
-            Kind::PowerCut => !hidden.any(|disk| disk.machine == machine),
+            Kind::PowerCut => hidden.all(|disk| disk.machine != machine || self.has_witness(disk)),
             Kind::Blackout => hidden.next().is_none() && !faults.has_anywhere(kind),
             Kind::QuorumLost | Kind::Drain | Kind::Conversion => !faults.has_anywhere(kind),
             _ => true,
         };
-        is_allowed && !faults.has(kind, machine)
+        is_allowed
+            && !faults.has(kind, machine)
+            && faults.unwitnessed.is_none()
+            && self.synchronous.lies.allow(kind)
+    }
+
+    /// Whether a failed disk is the primary, and is connected to a standby that can report on it.
+    fn has_witness(&self, failed: &Disk) -> bool {
+        let Some(pair) = pair(&self.state).filter(|pair| pair.primary().id == failed.id) else {
+            return false;
+        };
+        let standby = pair.standby.as_ref().and_then(|standby| self.synchronous.kernel.disk(&standby.id));
+        let is_its_own = |fault: &Fault| {
+            fault.machine == failed.machine && matches!(fault.kind, Kind::BadDisk | Kind::AgentStopped)
+        };
+        self.synchronous.faults.active.iter().all(is_its_own)
+            && standby
+                .is_some_and(|disk| self.synchronous.kernel.has_connection(failed.machine, disk.machine))
+    }
+
+    /// Whether the standby has taken writes alone, and the cluster does not know that yet.
+    fn awaits_witness(&self) -> bool {
+        let standby = pair(&self.state).and_then(|pair| pair.standby.as_ref());
+        standby.is_some_and(|standby| {
+            let disk = self.synchronous.kernel.disk(&standby.id);
+            disk.is_some_and(|disk| disk.parent != 0 && disk.parent != standby.parent)
+        })
     }
 
     fn fail_bad_disks(&mut self) {
@@ -225,8 +292,14 @@ impl World {
                 && !kernel.is_frozen[disk.machine];
             if can_fail && self.rng.chance(0.1) {
                 let text = format!("{} on n{} fails", disk.id, disk.machine);
+                let machine = disk.machine;
                 self.line(|| text);
                 self.synchronous.kernel.fail(index);
+                // It begins after the next write, and before the agent's next step.
+                if self.rng.chance(self.synchronous.faults.profile.per_claim) {
+                    let ends_at = self.now + self.rng.below(3_000);
+                    self.synchronous.faults.due.push(Fault { kind: Kind::PowerCut, machine, ends_at });
+                }
             }
         }
     }
@@ -237,6 +310,20 @@ impl World {
         let node = self.agents[fault.machine].name.to_string();
         match fault.kind {
             Kind::AgentStopped => self.crash_agent(fault.machine),
+            Kind::PowerCut => {
+                let disks = &self.synchronous.kernel.disks;
+                if disks.iter().any(|disk| disk.machine == fault.machine && disk.hides_failure()) {
+                    self.synchronous.faults.unwitnessed = Some((fault.machine, self.now + WITNESS_MS));
+                    self.counters.record(Sometimes::PowerCutAfterDiskFailure);
+                }
+            }
+            Kind::FileSystemError => {
+                for disk in
+                    self.synchronous.kernel.disks.iter_mut().filter(|disk| disk.machine == fault.machine)
+                {
+                    disk.volatile.has_file_system_error = disk.volatile.is_mounted;
+                }
+            }
             Kind::LeaderLost => {
                 let keeps_acting = self.rng.chance(0.5);
                 self.lose_leader(keeps_acting);
@@ -254,6 +341,7 @@ impl World {
 
     fn end_fault(&mut self, fault: Fault) {
         self.line(|| format!("ends: {fault:?}"));
+        self.synchronous.faults.last_ended_at = self.now;
         let node = self.agents[fault.machine].name.to_string();
         match fault.kind {
             Kind::AgentStopped if self.has_power(fault.machine) => self.start_agent(fault.machine),

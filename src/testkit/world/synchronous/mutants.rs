@@ -2,15 +2,16 @@
 //!
 //! They falsify what goes into the product's code or what comes out of it, so they need no build of their own.
 
-use quorate_model::disk::{Data, DiskOrder, DiskRole, Found, Memory, Promotion, Step};
+use quorate_model::disk::{Data, DiskFault, DiskOrder, DiskRole, Found, Link, Memory, Promotion, Step};
 use quorate_state::{
     pb::{DiskPair, DiskReport, VolumePromote, volume_operation::Action},
-    volume::{self, standby},
+    volume::{self, disks::orders, standby},
 };
+use quorate_wire::agent::DiskLink;
 
 use super::{
     NAMESPACE, VOLUME, World,
-    checks::{FALSE_RECORD, LOST_WRITE, STALE_PROMOTION, TWO_REACHABLE, TWO_WRITERS},
+    checks::{FALSE_RECORD, LOST_WRITE, STALE_PROMOTION, TWO_REACHABLE, TWO_WRITERS, UNPROVEN_SOURCE},
     pair,
 };
 
@@ -35,11 +36,21 @@ pub enum Mutant {
     MountsUnguarded,
     /// Packets reach a task until its ordinary lease ends.
     NoBriefFence,
+    /// Files with an earlier stamp than the recorded one are used.
+    TrustsAnyStamp,
+    /// A disk on trial and its standby connect before it is mounted.
+    ConnectsDuringTrial,
+    /// A standby is in sync after an unclean stop without a comparison.
+    SkipsComparison,
+    /// A primary is not told that its standby has taken writes alone.
+    IgnoresParent,
+    /// Tasks use a disk that is on trial.
+    ServesDuringTrial,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 14] = [
         Self::ResumesUnasked,
         Self::IgnoresSession,
         Self::PromotesStaleCopy,
@@ -49,6 +60,11 @@ impl Mutant {
         Self::LoserResumes,
         Self::MountsUnguarded,
         Self::NoBriefFence,
+        Self::TrustsAnyStamp,
+        Self::ConnectsDuringTrial,
+        Self::SkipsComparison,
+        Self::IgnoresParent,
+        Self::ServesDuringTrial,
     ];
 
     /// The invariants of which it must break one.
@@ -60,9 +76,14 @@ impl Mutant {
             | Self::TrustsFirstOrder
             | Self::MountsUnasked
             | Self::NeverOutdates
-            | Self::MountsUnguarded => &[FALSE_RECORD, LOST_WRITE],
+            | Self::MountsUnguarded
+            | Self::TrustsAnyStamp
+            | Self::SkipsComparison
+            | Self::IgnoresParent
+            | Self::ServesDuringTrial => &[FALSE_RECORD, LOST_WRITE],
             Self::PromotesStaleCopy => &[STALE_PROMOTION],
             Self::LoserResumes => &[TWO_WRITERS, LOST_WRITE],
+            Self::ConnectsDuringTrial => &[UNPROVEN_SOURCE],
             Self::NoBriefFence => &[TWO_REACHABLE],
         }
     }
@@ -75,6 +96,12 @@ pub(super) fn memory(mutant: Option<Mutant>, first: &DiskOrder) -> Memory {
     } else {
         Memory::new(first)
     }
+}
+
+/// Wraps what an examination of the files has found.
+pub(super) fn fault(mutant: Option<Mutant>, real: DiskFault) -> DiskFault {
+    let is_ignored = mutant == Some(Mutant::TrustsAnyStamp) && real == DiskFault::RolledBack;
+    if is_ignored { DiskFault::Unspecified } else { real }
 }
 
 /// Wraps the result of [`Memory::next`].
@@ -92,6 +119,11 @@ pub(super) fn step(
             Some(Step::Promote(Promotion::Alone))
         }
         (Mutant::MountsUnasked, None) if must_serve && !device.is_mounted => Some(Step::Mount),
+        (Mutant::ConnectsDuringTrial, Some(Step::Mount))
+            if order.is_on_trial && order.link.is_some() && device.link == Link::None =>
+        {
+            Some(Step::Connect)
+        }
         (Mutant::LoserResumes, Some(Step::Abort)) if device.is_suspended => Some(Step::Resume),
         _ => real,
     }
@@ -110,14 +142,37 @@ impl World {
         }
     }
 
+    /// Falsifies an order as it leaves the leader.
+    pub(super) fn mutate_order(&self, order: &mut DiskOrder) {
+        match (self.synchronous.mutant, order.role()) {
+            (Some(Mutant::IgnoresParent), _) => order.peer_parent = 0,
+            (Some(Mutant::ConnectsDuringTrial), DiskRole::Standby) if order.is_on_trial => {
+                order.link = self.link_to_primary();
+            }
+            _ => {}
+        }
+    }
+
+    fn link_to_primary(&self) -> Option<DiskLink> {
+        let primary = pair(&self.state)?.primary();
+        let order =
+            orders::of_node(&self.state, &primary.node).keep.into_iter().find(|one| one.id == primary.id);
+        let link = order?.link?;
+        Some(DiskLink { own_address: link.peer_address, peer_address: link.own_address, ..link })
+    }
+
     /// Falsifies a report as it reaches the leader.
     pub(super) fn mutate_report(&self, report: &mut DiskReport) {
-        if self.synchronous.mutant != Some(Mutant::IgnoresSession) {
-            return;
-        }
         for status in &mut report.disks {
-            let has_it = |pair: &&DiskPair| pair.disks().any(|disk| disk.id == status.id);
-            status.session = self.state.list::<DiskPair>("").find(has_it).map_or(0, |pair| pair.session);
+            match self.synchronous.mutant {
+                Some(Mutant::IgnoresSession) => {
+                    let has_it = |pair: &&DiskPair| pair.disks().any(|disk| disk.id == status.id);
+                    status.session =
+                        self.state.list::<DiskPair>("").find(has_it).map_or(0, |pair| pair.session);
+                }
+                Some(Mutant::SkipsComparison) => status.stamp.iter_mut().for_each(|stamp| stamp.doubted = 0),
+                _ => {}
+            }
         }
     }
 

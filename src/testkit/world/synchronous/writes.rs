@@ -2,7 +2,7 @@
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// A set of the client's writes, which are numbered in sequence.
+/// A set of the client's writes, which are numbered in sequence from 1. Each has a block of its own.
 #[derive(Debug, Clone, Default)]
 pub(in crate::world) struct Writes(Vec<u64>);
 
@@ -11,6 +11,32 @@ impl Writes {
         let mut words = vec![0; number / WORD_BITS];
         words.push(1 << (number % WORD_BITS));
         Self(words)
+    }
+
+    /// What the making of a file system writes. A disk without it cannot be mounted.
+    pub(super) fn file_system() -> Self {
+        Self::one(0)
+    }
+
+    /// All with a lower number.
+    pub(super) fn below(end: usize) -> Self {
+        let mut words = vec![u64::MAX; end / WORD_BITS];
+        words.push((1 << (end % WORD_BITS)) - 1);
+        Self(words)
+    }
+
+    /// The number after its last.
+    pub(super) fn end(&self) -> usize {
+        let last = self.0.iter().rposition(|word| *word != 0);
+        last.map_or(0, |index| (index + 1) * WORD_BITS - self.0[index].leading_zeros() as usize)
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.0.iter().map(|word| u64::from(word.count_ones())).sum()
+    }
+
+    pub(super) fn remove(&mut self, other: &Self) {
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own &= !other);
     }
 
     pub(super) fn add(&mut self, other: &Self) {

@@ -4,9 +4,14 @@ use std::sync::Arc;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Job, JobKind, Name, Node, Slot, Volume, VolumeOptions, disk::DiskClaim, options::StandbyOptions,
+    Job, JobKind, Name, Node, Slot, Volume, VolumeOptions,
+    disk::{DiskClaim, DiskFault, DiskStamp},
+    options::StandbyOptions,
 };
-use quorate_proto::{agent::DiskStatus, common::NetworkSettings};
+use quorate_proto::{
+    agent::{DiskComparison, DiskSeed, DiskStatus},
+    common::NetworkSettings,
+};
 use quorate_state::{
     Command, NewTasks, lab,
     pb::{self, network_operation::Action as Network, volume_operation::Action},
@@ -103,6 +108,24 @@ impl Generator<'_> {
             wanted_bytes: self.one_of(&[0, 8 << 30, u64::MAX]),
             size_bytes: self.one_of(&[0, 0, 8 << 30, u64::MAX]),
             secret: self.text(&["", "c0ffee", "not; usable"]),
+            fault: if self.rng.chance(0.2) { self.enum_value::<DiskFault>() } else { 0 },
+            stamp: self.flag().then(|| DiskStamp {
+                number: self.one_of(&[0, order.stamp, order.stamp.saturating_add(1), u64::MAX]),
+                doubted: self.one_of(&[0, u64::MAX]),
+                seed: order.seed.map_or(0, |seed| seed.id),
+            }),
+            seed: self
+                .flag()
+                .then(|| DiskSeed { size_bytes: self.one_of(&[0, u64::MAX]), ..Default::default() }),
+            parent: self.one_of(&[0, 0, 8]),
+            capacity_bytes: self.one_of(&[None, Some(0), Some(u64::MAX)]),
+            promised_bytes: self.one_of(&[0, u64::MAX]),
+            has_older: self.flag(),
+            is_preparing: self.flag(),
+            comparison: self.flag().then(|| DiskComparison {
+                number: order.comparison,
+                differing_bytes: self.one_of(&[0, u64::MAX]),
+            }),
         });
         let disks = statuses.collect();
         let obstacle = self.text(&["", "", "", "it has no DRBD"]);

@@ -3,7 +3,7 @@
 use quorate_base::Rng;
 use quorate_model::disk::Data;
 
-use super::{Connection, Kernel, Writes};
+use super::{Connection, Disk, Kernel, Writes};
 use crate::counters::Sometimes;
 
 /// The longest time until an end notices that its peer is silent, in milliseconds.
@@ -116,15 +116,11 @@ impl Kernel {
     fn connect(&mut self, one: usize, other: usize, resync_ends_at: u64) {
         match self.shake_hands(one, other) {
             Handshake::Equal => {}
-            Handshake::Resync { source, target } => {
-                // An outdated source counts as up to date from here on.
-                self.disks[source].data = Data::UpToDate;
-                let disk = &mut self.disks[target];
-                disk.data = Data::Inconsistent;
-                disk.writes = Writes::default();
-                disk.volatile.resync_ends_at = Some(resync_ends_at);
-                self.note(target, Sometimes::ResyncBegan);
+            Handshake::Resync { target, .. } if !self.disks[target].files.may_catch_up => {
+                self.disks[target].volatile.link = None;
+                return self.note(target, Sometimes::CatchUpRefused);
             }
+            Handshake::Resync { source, target } => self.begin_resync(source, target, resync_ends_at),
             Handshake::Refused => {
                 self.disks[one].volatile.link = None;
                 self.disks[other].volatile.link = None;
@@ -191,19 +187,64 @@ impl Kernel {
         }
     }
 
+    fn begin_resync(&mut self, source: usize, target: usize, ends_at: u64) {
+        let generation = self.next_serial();
+        let Ok([from, to]) = self.disks.get_disjoint_mut([source, target]) else { return };
+        let has_bitmap_for = |own: &Disk, other: &Disk| {
+            own.parent != 0 && [other.generation(), other.parent].contains(&own.parent)
+        };
+        if from.generation() != to.generation() && !has_bitmap_for(from, to) && !has_bitmap_for(to, from) {
+            to.unsent.add(&Writes::below(from.writes.end().max(to.writes.end())));
+        }
+        to.unsent.add(&from.unsent);
+        from.unsent.add(&to.unsent);
+        // An outdated source counts as up to date from here on.
+        from.data = Data::UpToDate;
+        // The bitmap is of no use for any other disk from here on.
+        from.parent = generation;
+        to.generations = from.lineage().into_iter().chain([generation]).collect();
+        to.parent = 0;
+        to.data = Data::Inconsistent;
+        to.writes.remove(&to.unsent);
+        to.files.is_unflushed = true;
+        to.volatile.resync_ends_at = Some(ends_at);
+        self.note(target, Sometimes::ResyncBegan);
+    }
+
+    /// Marks the blocks in which a disk differs from its peer, and returns their size. `None` if the peer does not respond.
+    pub(in crate::world::synchronous) fn compare(&mut self, index: usize) -> Option<u64> {
+        let peer = self.live_peer(index).filter(|_| self.is_replicating(index))?;
+        self.flush(index);
+        let [own, other] = self.disks.get_disjoint_mut([index, peer]).ok()?;
+        let (mut differing, mut common) = (own.writes.clone(), own.writes.clone());
+        differing.add(&other.writes);
+        common.limit_to(&other.writes);
+        differing.remove(&common);
+        let count = differing.count();
+        for disk in [own, other] {
+            disk.unsent.add(&differing);
+            disk.differs |= count > 0;
+        }
+        self.note(index, if count > 0 { Sometimes::CopiesDiffered } else { Sometimes::CopiesAgreed });
+        Some(count << 20)
+    }
+
     fn finish_resync(&mut self, target: usize, now: u64) {
         let is_due = self.disks[target].volatile.resync_ends_at.is_some_and(|at| at <= now);
         let is_sound = |source: &usize| !self.disks[*source].volatile.has_failed;
         let Some(source) = self.live_peer(target).filter(|source| is_due && is_sound(source)) else { return };
-        self.disks[source].has_crashed = false;
-        let writes = self.disks[source].writes.clone();
-        let generations = self.disks[source].generations.clone();
-        let disk = &mut self.disks[target];
-        disk.writes = writes;
-        disk.generations = generations;
-        disk.data = Data::UpToDate;
-        disk.has_crashed = false;
-        disk.volatile.resync_ends_at = None;
+        let Ok([from, to]) = self.disks.get_disjoint_mut([source, target]) else { return };
+        let mut sent = from.writes.clone();
+        sent.limit_to(&from.unsent);
+        to.writes.add(&sent);
+        to.generations.clone_from(&from.generations);
+        to.data = Data::UpToDate;
+        to.files.is_unflushed = false;
+        to.volatile.resync_ends_at = None;
+        for disk in [from, to] {
+            (disk.has_crashed, disk.differs, disk.parent) = (false, false, 0);
+            disk.unsent = Writes::default();
+        }
         self.note(target, Sometimes::ResyncEnded);
     }
 }

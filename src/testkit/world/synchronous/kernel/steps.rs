@@ -1,15 +1,15 @@
 //! What the agent's steps do to a disk. A step that the kernel would refuse changes nothing.
 
-use quorate_model::disk::{Data, DiskOrder, DiskRole, Promotion, Step};
+use quorate_model::disk::{Data, DiskOrder, DiskRole, Promotion, Stamp, Step};
 
-use super::{Disk, Kernel, Volatile, Writes};
+use super::{Disk, Files, Kernel, Volatile, Writes};
 
 impl Kernel {
     /// Carries out a step. The caller ends the containers for [`Step::Evict`] and [`Step::Abort`].
     pub(in crate::world::synchronous) fn apply(&mut self, machine: usize, order: &DiskOrder, step: Step) {
         let Some(index) = self.find(&order.id) else {
             if step == Step::Create {
-                self.create(machine, order);
+                self.disks.push(self.new_disk(machine, order));
             }
             return;
         };
@@ -17,7 +17,7 @@ impl Kernel {
         let disk = &mut self.disks[index];
         let volatile = &mut disk.volatile;
         match step {
-            Step::Create => {}
+            Step::Create | Step::Revert if !volatile.is_attached => self.replace(index, order, step),
             Step::Attach => volatile.is_attached = true,
             Step::Detach if !volatile.is_mounted => disk.reset(),
             Step::Connect => {
@@ -30,16 +30,20 @@ impl Kernel {
             Step::Mount if is_unblocked && volatile.is_primary && !volatile.has_failed => {
                 volatile.is_guarded = true;
                 volatile.is_mounted = true;
+                volatile.has_file_system_error = false;
             }
             Step::Unmount | Step::Evict if is_unblocked => volatile.is_mounted = false,
             Step::Resume => self.resume(index),
             Step::Abort => {
+                volatile.is_aborted |= !volatile.has_failed;
                 self.disconnect(index);
                 self.fail(index);
                 self.resume(index);
             }
             Step::Outdate if disk.data == Data::UpToDate => disk.data = Data::Outdated,
-            Step::Detach
+            Step::Create
+            | Step::Revert
+            | Step::Detach
             | Step::Promote(_)
             | Step::Demote
             | Step::Mount
@@ -54,21 +58,48 @@ impl Kernel {
         self.disks[index].id.clear();
     }
 
-    fn create(&mut self, machine: usize, order: &DiskOrder) {
-        let first_generation = match (order.origin, order.role()) {
-            (0, DiskRole::Primary) => Some(self.next_serial()),
-            (0, _) => None,
-            (origin, _) => Some(origin),
-        };
-        self.disks.push(Disk {
+    fn new_disk(&self, machine: usize, order: &DiskOrder) -> Disk {
+        let mut disk = Disk {
             machine,
             id: order.id.clone(),
             writes: Writes::default(),
-            data: if first_generation.is_some() { Data::UpToDate } else { Data::Inconsistent },
-            generations: Vec::from_iter(first_generation),
+            data: Data::Inconsistent,
+            generations: Vec::new(),
+            parent: 0,
+            unsent: Writes::default(),
+            differs: false,
             has_crashed: false,
+            files: Files { stamp: Some(Stamp::first(order)), ..Files::default() },
             volatile: Volatile::default(),
-        });
+        };
+        if order.role() == DiskRole::Primary {
+            disk.data = Data::UpToDate;
+            disk.generations.push(if order.origin == 0 { u64::MAX - self.serial } else { order.origin });
+            (disk.writes, disk.unsent) = (Writes::file_system(), Writes::file_system());
+        } else if let Some(seed) = order.seed.as_ref().filter(|seed| seed.generation != 0) {
+            let history = self.histories.get(&seed.generation).cloned();
+            disk.generations = history.unwrap_or_else(|| vec![seed.generation]);
+            disk.unsent = Writes::below(seed.bounds_mib.last().map_or(0, |end| *end as usize));
+        }
+        disk
+    }
+
+    /// Makes the files of a disk anew. The state from before a catch-up stays, or becomes its data.
+    fn replace(&mut self, index: usize, order: &DiskOrder, step: Step) {
+        let mut new = self.new_disk(self.disks[index].machine, order);
+        let old = &mut self.disks[index];
+        let older = old.files.older.take();
+        if step == Step::Revert {
+            new.writes = older.unwrap_or_default();
+        } else {
+            new.files = Files {
+                is_unflushed: older.is_some(),
+                may_catch_up: old.files.may_catch_up,
+                older,
+                ..new.files
+            };
+        }
+        *old = new;
     }
 
     fn disconnect(&mut self, index: usize) {

@@ -1,4 +1,4 @@
-//! Agent capabilities. `spec/N` stands for the spec fields introduced in cluster version N.
+//! Agent capabilities. `spec/N` stands for the spec fields and the duties introduced in cluster version N.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,7 @@ pub fn spec_capability(version: u32) -> String {
 /// The capabilities of this build's agent.
 #[must_use]
 pub fn supported() -> BTreeSet<String> {
-    let specs = (ClusterVersion::FLOOR.0..=quorate_proto::fields::NEWEST_VERSION).map(spec_capability);
+    let specs = (ClusterVersion::FLOOR.0..=ClusterVersion::NEWEST.0).map(spec_capability);
     specs.chain(BASELINE.map(str::to_owned)).collect()
 }
 

@@ -3,10 +3,16 @@
 //! Agents and the simulator both decide by this module. A mounted primary is always *guarded*: when it loses a standby that
 //! was up to date, the kernel suspends all writes. Only [`Step::Resume`] or the standby's return lets them complete.
 
+mod stamp;
+#[cfg(test)]
+mod tests;
+
 pub use quorate_proto::{
-    agent::{DiskClaim, DiskOrder, DiskRole},
+    agent::{DiskClaim, DiskFault, DiskOrder, DiskRole, DiskStamp},
     common::SyncState,
 };
+
+pub use self::stamp::{Seal, Stamp};
 
 /// What a disk's own metadata says about its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +45,8 @@ pub struct Peer {
     pub is_primary: bool,
     /// Whether it has every write.
     pub is_up_to_date: bool,
+    /// Whether a finished comparison has found blocks that differ. DRBD sends those only after a new connection.
+    pub differs: bool,
 }
 
 /// A disk that the kernel has.
@@ -67,7 +75,8 @@ impl Device {
     }
 
     /// Whether each of its writes reaches the ordered standby, and that has all earlier ones.
-    fn is_replicating(self) -> bool {
+    #[must_use]
+    pub fn is_replicating(self) -> bool {
         self.is_link_ordered && self.peer().is_some_and(|peer| peer.is_up_to_date && !peer.is_primary)
     }
 }
@@ -86,13 +95,15 @@ pub enum Found {
 /// One change to a disk. Each can be repeated, and the next is decided from what is found afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Make its files.
+    /// Make its files. A standby that has some keeps its data, of which only what differs is sent.
     Create,
+    /// Put the whole state from before an unfinished catch-up in place.
+    Revert,
     /// Hand them to the kernel.
     Attach,
     /// Take them back.
     Detach,
-    /// Try to reach the other disk.
+    /// Try to reach the other disk. A standby that will have to catch up keeps its whole state first.
     Connect,
     /// Drop the connection without asking the other disk.
     Disconnect,
@@ -110,7 +121,7 @@ pub enum Step {
     Resume,
     /// Disconnect, give up the disk and kill the writers, so that no suspended write is ever reported as done.
     Abort,
-    /// Note in the metadata of a failed disk that it has missed writes.
+    /// Note in its metadata that it has missed writes.
     Outdate,
 }
 
@@ -125,6 +136,21 @@ pub enum Promotion {
     Forced,
 }
 
+/// What a node has found out about the files below DRBD.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Evidence {
+    /// What is wrong with them. The node clears it to try again.
+    pub fault: DiskFault,
+    /// The ID of the seed from which they were built.
+    pub seed: u64,
+    /// The number of the stamp with which they were attached.
+    pub attached_as: u64,
+    /// The DRBD generation of their data.
+    pub generation: u64,
+    /// Whether they are partly caught up, and the whole state from before is kept.
+    pub can_revert: bool,
+}
+
 /// What an agent knows of a disk beyond what it finds. None of it needs to outlive the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
@@ -134,13 +160,52 @@ pub struct Memory {
     pub has_outdated: bool,
     /// Whether the disk was last seen working without a connection. If it has failed since, no other disk has taken its writes.
     was_alone: bool,
+    /// The node keeps this up to date.
+    pub evidence: Evidence,
 }
 
 impl Memory {
     /// That of an agent which has got its first order for a disk. An earlier agent may have made a claim in that session.
     #[must_use]
-    pub const fn new(first: &DiskOrder) -> Self {
-        Self { claimed: first.session, has_outdated: false, was_alone: false }
+    pub fn new(first: &DiskOrder) -> Self {
+        Self { claimed: first.session, has_outdated: false, was_alone: false, evidence: Evidence::default() }
+    }
+
+    /// Whether a primary must leave its disk alone, because of its fault.
+    #[must_use]
+    pub fn stands_down(self, order: &DiskOrder, found: Found) -> bool {
+        let has_good_standby = order.state() == SyncState::InSync || order.is_on_trial;
+        let is_mounted = matches!(found, Found::Device(device) if device.is_mounted);
+        order.role() == DiskRole::Primary
+            && match self.evidence.fault {
+                DiskFault::Unspecified => false,
+                // It is only a suspicion.
+                DiskFault::Altered => has_good_standby,
+                // The kernel still has the file, which may be the only way to the data.
+                DiskFault::Removed if is_mounted => has_good_standby,
+                _ => true,
+            }
+    }
+
+    /// Whether the standby has taken writes after this disk had failed, which its own metadata does not say.
+    fn is_superseded(self, order: &DiskOrder, device: Device) -> bool {
+        let is_parent = order.peer_parent != 0 && order.peer_parent == self.evidence.generation;
+        is_parent && device.data == Data::UpToDate && !device.is_primary && device.peer().is_none()
+    }
+
+    /// Whether an image from before this attachment could still pass for the disk.
+    fn awaits_record(self, order: &DiskOrder) -> bool {
+        order.keeps_evidence && order.stamp < self.evidence.attached_as
+    }
+
+    /// Whether a primary may propose the secret for a new standby. Until it has let go of the former one, a failure of its own
+    /// disk could still leave writes there alone.
+    #[must_use]
+    pub fn may_pair(self, order: &DiskOrder, found: Found) -> bool {
+        let Found::Device(device) = found else { return false };
+        // The standby is overwritten from the seed. An outdated disk is mounted only after it has connected.
+        let may_seed = device.is_mounted || (device.data == Data::Outdated && !order.is_on_trial);
+        is_unpaired(order, device) && !self.stands_down(order, found) && (may_seed || !order.awaits_seed)
     }
 
     /// Whether the cluster will promote no other disk by itself until this node claims that it may.
@@ -150,9 +215,15 @@ impl Memory {
 
     /// What to report in the order's session. It must be asked for before each report, because a claim binds the node.
     pub fn claim(&mut self, order: &DiskOrder, found: Found) -> DiskClaim {
+        if self.stands_down(order, found) {
+            return DiskClaim::Unable;
+        }
         let (DiskRole::Primary, Found::Device(device)) = (order.role(), found) else {
             return DiskClaim::Unspecified;
         };
+        if order.is_on_trial && device.data != Data::UpToDate {
+            return if device.data == Data::Failed { DiskClaim::Unable } else { DiskClaim::Outdated };
+        }
         if device.is_replicating() {
             if !device.is_mounted {
                 return DiskClaim::Unspecified;
@@ -160,11 +231,12 @@ impl Memory {
             self.claimed = self.claimed.max(order.session);
             return DiskClaim::InSync;
         }
-        if device.data != Data::UpToDate && may_pair(order, found) {
+        if device.data != Data::UpToDate && is_unpaired(order, device) {
             return DiskClaim::Outdated;
         }
         // Otherwise the standby has the better data.
-        let has_data = device.data == Data::UpToDate || is_last_resort(order, device);
+        let has_data = (device.data == Data::UpToDate && !self.is_superseded(order, device))
+            || is_last_resort(order, device);
         let will_write = device.is_primary || !order.release;
         if has_data && will_write && !self.may_write_alone(order) {
             DiskClaim::Alone
@@ -179,7 +251,19 @@ impl Memory {
         if let Found::Device(device) = found {
             self.was_alone = device.peer().is_none() && (self.was_alone || device.data != Data::Failed);
         }
-        match (order.role(), found) {
+        if let Some(step) = self.repair(order) {
+            return match found {
+                Found::Device(device) => Some(take_down(device)),
+                Found::Nothing | Found::Files => Some(step),
+            };
+        }
+        // It waits for a seed.
+        let is_unusable_standby = order.role() == DiskRole::Standby
+            && (self.evidence.fault.is_damage() || (order.awaits_seed && found == Found::Nothing));
+        let is_set_aside = is_unusable_standby || self.stands_down(order, found);
+        let step = match (order.role(), found) {
+            (_, Found::Device(device)) if is_set_aside => Some(take_down(device)),
+            _ if is_set_aside => None,
             (DiskRole::Unspecified, _) | (DiskRole::Parked, Found::Nothing | Found::Files) => None,
             (DiskRole::Parked, Found::Device(device)) => Some(take_down(device)),
             // An empty disk must never stand in for a primary that is lost.
@@ -188,6 +272,34 @@ impl Memory {
             (_, Found::Files) => Some(Step::Attach),
             (DiskRole::Primary, Found::Device(device)) => self.as_primary(order, device),
             (DiskRole::Standby, Found::Device(device)) => self.as_standby(order, device),
+        };
+        step.filter(|step| !self.is_premature(order, found, *step))
+    }
+
+    /// Whether the cluster must first record the disk's stamp, or the end of its trial.
+    fn is_premature(self, order: &DiskOrder, found: Found, step: Step) -> bool {
+        match step {
+            Step::Promote(_) => self.awaits_record(order),
+            // The standby may not have heard of the trial yet.
+            Step::Connect => self.awaits_record(order) || order.is_on_trial,
+            // A late claim can begin a trial after a task has started, and the standby must keep every acknowledged write.
+            Step::Resume => order.is_on_trial && matches!(found, Found::Device(device) if device.is_mounted),
+            _ => false,
+        }
+    }
+
+    /// What must be done to the files before the kernel gets them.
+    fn repair(self, order: &DiskOrder) -> Option<Step> {
+        let Evidence { fault, seed, can_revert, .. } = self.evidence;
+        match order.role() {
+            DiskRole::Primary => (can_revert && !order.has_peer).then_some(Step::Revert),
+            DiskRole::Standby => {
+                let has_new_seed = order.seed.as_ref().is_some_and(|new| new.id != seed);
+                // No seed will come, so it gets a full copy.
+                let is_left_to_itself = fault.is_damage() && !order.keeps_evidence;
+                (has_new_seed || is_left_to_itself).then_some(Step::Create)
+            }
+            DiskRole::Parked | DiskRole::Unspecified => None,
         }
     }
 
@@ -209,7 +321,8 @@ impl Memory {
         if device.is_suspended {
             return if self.may_write_alone(order) { Some(Step::Resume) } else { mend_link(order, device) };
         }
-        if device.link != Link::None && !device.is_link_ordered {
+        let must_resend = device.peer().is_some_and(|peer| peer.differs) && self.may_write_alone(order);
+        if must_resend || (device.link != Link::None && !device.is_link_ordered) {
             return Some(Step::Disconnect);
         }
         match (order.release, device.is_primary, device.is_mounted) {
@@ -240,6 +353,9 @@ impl Memory {
         if is_last_resort(order, device) {
             return self.may_write_alone(order).then_some(Step::Promote(Promotion::Forced));
         }
+        if self.is_superseded(order, device) {
+            return Some(Step::Outdate);
+        }
         if device.data != Data::UpToDate {
             return mend_link(order, device);
         }
@@ -254,13 +370,10 @@ impl Memory {
     }
 }
 
-/// Whether a primary may propose the secret for a new standby. Until it has let go of the former one, a failure of its own
-/// disk could still leave writes there alone.
-#[must_use]
-pub fn may_pair(order: &DiskOrder, found: Found) -> bool {
-    let is_unpaired = order.role() == DiskRole::Primary && order.has_peer && order.link.is_none();
-    is_unpaired
-        && matches!(found, Found::Device(device) if device.link == Link::None && device.data != Data::Failed)
+/// Whether a working primary has a standby without a secret, and has let go of the former one.
+fn is_unpaired(order: &DiskOrder, device: Device) -> bool {
+    let lacks_link = order.role() == DiskRole::Primary && order.has_peer && order.link.is_none();
+    lacks_link && device.link == Link::None && device.data != Data::Failed
 }
 
 fn is_last_resort(order: &DiskOrder, device: Device) -> bool {
@@ -282,54 +395,5 @@ pub fn take_down(device: Device) -> Step {
         (true, _) if can_complete_writes => Step::Abort,
         (_, true) => Step::Evict,
         (_, false) => Step::Detach,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const CONNECTED: Link = Link::Connected(Peer { is_primary: false, is_up_to_date: true });
-
-    /// Whether a primary whose standby is recorded as stale outdates its disk, which is found failed with `link`.
-    fn outdates(earlier_links: &[Link], link: Link) -> bool {
-        let order = DiskOrder {
-            role: DiskRole::Primary.into(),
-            state: SyncState::Stale.into(),
-            has_peer: true,
-            ..DiskOrder::default()
-        };
-        let found = |data, link| {
-            Found::Device(Device {
-                is_primary: true,
-                data,
-                link,
-                is_link_ordered: true,
-                is_suspended: false,
-                is_mounted: true,
-            })
-        };
-        let mut memory = Memory::new(&order);
-        for link in earlier_links {
-            let _step = memory.next(&order, found(Data::UpToDate, *link));
-        }
-        memory.next(&order, found(Data::Failed, link)) == Some(Step::Outdate)
-    }
-
-    #[test]
-    fn a_failed_primary_is_outdated_even_if_its_connection_has_ended_since() {
-        assert!(outdates(&[Link::Connecting], CONNECTED));
-        assert!(outdates(&[Link::Connecting, CONNECTED], Link::Connecting));
-        assert!(outdates(&[CONNECTED], Link::None));
-    }
-
-    #[test]
-    fn a_primary_that_has_failed_while_no_agent_ran_is_outdated() {
-        assert!(outdates(&[], Link::Connecting));
-    }
-
-    #[test]
-    fn a_primary_that_has_failed_alone_need_not_wait_for_its_standby() {
-        assert!(!outdates(&[CONNECTED, Link::Connecting], Link::Connecting));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use crate::{
-    agent::NodeVolume,
+    agent::{DiskFault, NodeVolume},
     common::{
         CopyOf, CopyRole, SyncState, VolumeOptions, VolumeTransfer, VolumeTransferKind, VolumeTransferPhase,
     },
@@ -126,6 +126,38 @@ impl DiskPair {
         let current = self.standby.as_ref().filter(|_| !self.secret.is_empty());
         let id = current.map_or(&self.former_standby, |disk| &disk.id);
         (!id.is_empty()).then_some(id)
+    }
+}
+
+impl PairedDisk {
+    /// The number of its latest stamp, or 0.
+    #[must_use]
+    pub fn stamp_number(&self) -> u64 {
+        self.stamp.map_or(0, |stamp| stamp.number)
+    }
+}
+
+impl DiskFault {
+    /// Whether the disk may lack data that DRBD believes it to have. As a standby, it must be built anew.
+    #[must_use]
+    pub const fn is_damage(self) -> bool {
+        !matches!(self, Self::Unspecified | Self::FileSystem | Self::Unusable)
+    }
+
+    /// What has happened to the disk, as a phrase that follows its name.
+    #[must_use]
+    pub const fn phrase(self) -> &'static str {
+        match self {
+            Self::Unspecified => "has failed",
+            Self::RolledBack => "has been rolled back to an earlier time",
+            Self::Truncated => "has been cut short",
+            Self::Removed => "has been removed or replaced",
+            Self::Altered => "has been written by another program",
+            Self::LostWrites => "has failed to store writes",
+            Self::Interrupted => "was stopped while it was catching up",
+            Self::FileSystem => "has a file system error",
+            Self::Unusable => "cannot be mounted",
+        }
     }
 }
 

@@ -139,4 +139,8 @@ features! {
         /// A slot that remembers a vain preemption when its move is cancelled.
         CancelledPreemptions,
     }
+    V6 {
+        /// Stamps, faults, seeds, trials and comparisons of synchronous disks.
+        DiskEvidence,
+    }
 }

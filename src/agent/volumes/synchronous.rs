@@ -4,13 +4,19 @@
 //! would keep the next agent from starting. So only child processes touch the devices here, and no lock is shared with the
 //! rest of the volumes.
 
+mod catch_up;
 mod config;
 mod device;
+mod extents;
 mod files;
 mod firewall;
+mod images;
 mod kernel;
+mod metadata;
+mod room;
+mod sentry;
+mod support;
 mod tools;
-mod upkeep;
 mod users;
 mod worker;
 
@@ -25,12 +31,13 @@ use quorate_model::volume::{MAX_ID, check_name};
 use quorate_network::fencing::Store;
 use quorate_runtime::{Fault, within};
 use quorate_wire::agent::{DiskOrder, DiskRole, DiskStatus, SyncDisksRequest, SyncDisksResponse};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 pub(super) use self::device::shut_down;
 use self::files::Files;
+use self::sentry::Sentry;
+pub use self::support::{sync_hazard, sync_obstacle};
 pub(super) use self::tools::run;
-pub use self::tools::{sync_hazard, sync_obstacle};
 pub(super) use self::users::is_bound_at;
 use self::worker::Worker;
 use super::class_dir::ClassDir;
@@ -85,7 +92,9 @@ pub(super) struct Condition {
     /// Whether it is a primary whose files are gone.
     pub(super) is_lost: bool,
     pub(super) is_being_deleted: bool,
-    is_mounted: bool,
+    is_attached: bool,
+    /// The room that its files have reserved, and do not take on this machine yet.
+    promised_bytes: u64,
     /// The node whose writes it receives.
     source: Option<u32>,
     /// `None` without an order.
@@ -114,6 +123,9 @@ pub(super) struct Disks {
     conditions: watch::Sender<BTreeMap<String, Condition>>,
     /// The deletions that are complete.
     deleted: watch::Sender<BTreeSet<String>>,
+    sentry: Sentry,
+    /// Routine comparisons take turns.
+    comparing: Semaphore,
     clock: Clock,
 }
 
@@ -125,6 +137,8 @@ impl Disks {
             wishes: watch::Sender::default(),
             conditions: watch::Sender::default(),
             deleted: watch::Sender::default(),
+            sentry: Sentry::default(),
+            comparing: Semaphore::new(1),
             clock,
         }
     }
@@ -157,31 +171,33 @@ impl Disks {
         self.wishes.send_modify(|wishes| wishes.reserved_bytes.extend([(id.to_owned(), bytes)]));
         let grown = async {
             while headroom::space(&mount_point).is_ok_and(|(free_bytes, _)| free_bytes < bytes) {
-                self.clock.sleep(worker::POLL).await;
+                self.clock.sleep(sentry::POLL).await;
             }
         };
         within(&self.clock, GROWTH_WAIT, grown).await;
         self.wishes.send_if_modified(|wishes| wishes.reserved_bytes.remove(id).is_some());
     }
 
-    /// Unmounts all disks, after the tasks have stopped for a shutdown of the machine.
+    /// Takes all disks from the kernel, after the tasks have stopped for a shutdown of the machine. Those that are stopped
+    /// cleanly need no comparison afterwards.
     pub(super) async fn unmount_all(&self) {
         let mut changes = self.conditions.subscribe();
         for stage in [Shutdown::Unmount, Shutdown::Abort] {
             self.wishes.send_modify(|wishes| wishes.shutdown = Some(stage));
             let unmounted =
-                async { changes.wait_for(|all| all.values().all(|one| !one.is_mounted)).await.is_ok() };
+                async { changes.wait_for(|all| all.values().all(|one| !one.is_attached)).await.is_ok() };
             if within(&self.clock, SHUTDOWN_WAIT, unmounted).await.is_some() {
                 return;
             }
         }
-        tracing::warn!("a synchronous disk is still mounted, and may delay the shutdown");
+        tracing::warn!("a synchronous disk is still in use, and may delay the shutdown");
     }
 
     /// Runs until cancelled. The node's fences are published in `store`.
     pub(super) async fn run(&self, client: &StorageClient, store: Option<Store>, rng: Rng) {
         tokio::join!(
             Box::pin(self.work()),
+            Box::pin(self.sentry.run(&self.clock)),
             Box::pin(self.report(client, store.is_some(), rng)),
             Box::pin(self.publish_sources(store))
         );
@@ -300,6 +316,14 @@ impl Disks {
             wishes.delete = delete;
             is_changed
         });
+    }
+
+    /// What the other disks in the same directory have promised to their files.
+    fn promised_beside(&self, files: &Files) -> u64 {
+        let own = files.directory();
+        let is_neighbour =
+            |other: &&Condition| other.directory != own && other.directory.parent() == own.parent();
+        self.conditions.borrow().values().filter(is_neighbour).map(|other| other.promised_bytes).sum()
     }
 
     fn announce(&self, id: &str, condition: Condition) {

@@ -41,7 +41,7 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, now: Timestamp) {
         let namespace = record.spec().namespace.as_str();
         let name = record.spec().name.as_str();
         let subject = format!("volume {name}");
-        let verdict = match problems::of_lost(record).or_else(|| emptied.remove(&(namespace, name))) {
+        let verdict = match problems::of_lost(view, record).or_else(|| emptied.remove(&(namespace, name))) {
             Some((reason, message)) => Verdict::failing_as(reason.as_str(), message),
             None => Verdict::Fine("it has data again, or its content was accepted"),
         };

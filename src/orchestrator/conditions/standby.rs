@@ -28,7 +28,7 @@ pub(super) fn check_data(stack: &Stack<'_>) -> Vec<Condition> {
         for record in &group.volumes {
             let name = &record.spec().name;
             let emptied = || problems::of_emptied(stack.view, stack.namespace.as_str(), group, record);
-            let problem = problems::of_lost(record).or_else(emptied);
+            let problem = problems::of_lost(stack.view, record).or_else(emptied);
             all.extend(problem.map(|problem| condition(stack, format!("volume {name}"), name, problem)));
         }
     }

@@ -8,7 +8,7 @@ use quorate_state::{
     pb::{DiskPair, DiskReport, NodeStorage, volume_operation::Action},
     volume::{self, disks},
 };
-use quorate_wire::agent::DiskStatus;
+use quorate_wire::agent::{DiskComparison, DiskStatus};
 
 /// The reports that change something. A pair with an error stays as it is.
 #[must_use]
@@ -60,6 +60,8 @@ fn status(view: &State, pair: &DiskPair, order: &DiskOrder) -> DiskStatus {
         is_mounted,
         is_connected,
         is_released: order.release,
+        comparison: (is_connected && order.is_doubted)
+            .then_some(DiskComparison { number: order.comparison, differing_bytes: 0 }),
         ..DiskStatus::default()
     }
 }

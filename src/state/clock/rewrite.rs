@@ -219,6 +219,7 @@ fn shift_volumes(state: &mut State, shift: &Shift) {
     edit_all(state, |pair: &mut pb::DiskPair| {
         pair.synced_ms = shift.past(pair.synced_ms);
         pair.link_changed_ms = shift.past(pair.link_changed_ms);
+        pair.compared_ms = shift.past(pair.compared_ms);
     });
     edit_all(state, |policy: &mut VolumePolicy| {
         if let Some(status) = &mut policy.cluster_state_status {

@@ -3,6 +3,7 @@
 //! Volumes and their copies keep their ordinary records, which name a disk. A [`DiskPair`] follows those records, and adds
 //! what only the two nodes can know: whether the standby has every write.
 
+mod evidence;
 pub mod orders;
 pub mod reports;
 mod settling;
@@ -30,7 +31,7 @@ use crate::{
     pb::{DiskPair, NodeStorage, PairedDisk, VolumeRecord},
 };
 
-/// What a disk starts with for volumes without a size. It is sparse and grows, but a new standby must read all of it.
+/// The least size for volumes without one. The disk is sparse, and its node makes it as large as it has room.
 const INITIAL_BYTES: u64 = 4 << 30;
 /// A smaller file system has no room for its journal.
 const MIN_BYTES: u64 = 32 << 20;
@@ -194,8 +195,10 @@ pub(super) fn create(
 
 /// `None` if the two nodes have no free port in common.
 fn with_standby(state: &State, pair: &DiskPair, node: &str) -> Option<DiskPair> {
+    let awaits_seed = evidence::is_kept_on(state, node);
     Some(DiskPair {
-        standby: Some(new_disk(state, &pair.key(), node)),
+        standby: Some(PairedDisk { is_preparing: awaits_seed, ..new_disk(state, &pair.key(), node) }),
+        awaits_seed,
         port: free_port(state, &[&pair.primary().node, node])?,
         session: pair.session + 1,
         state: SyncState::Stale.into(),
@@ -240,6 +243,7 @@ fn reinstate(tx: &mut Transaction<'_>, pair: DiskPair, former: &DiskPair) {
         session: alone.session.max(former.session) + 1,
         role_changed_ms: alone.role_changed_ms,
         synced_ms: former.synced_ms,
+        awaits_seed: false,
         ..paired
     });
 }

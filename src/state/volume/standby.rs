@@ -10,7 +10,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::Task;
-use quorate_proto::common::{CopyRole, SyncState, VolumeTransferKind};
+use quorate_proto::{
+    agent::DiskFault,
+    common::{CopyRole, SyncState, VolumeTransferKind},
+};
 
 pub(super) use self::promotion::promote;
 pub use self::promotion::{automatic_cause, is_lossless, kept_by, plan};
@@ -218,10 +221,11 @@ pub fn is_lost(record: &VolumeRecord) -> bool {
     record.nodes.values().any(|one| one.lost)
 }
 
-/// Whether the node of a volume or a copy has reported that its file system has stopped accepting writes.
+/// Whether the node of a volume or a copy has reported that its file system has stopped accepting writes, or that its
+/// synchronous disk cannot serve.
 #[must_use]
 pub fn has_failed_disk(record: &VolumeRecord) -> bool {
-    record.nodes.values().any(|one| one.disk_failed)
+    record.disk_fault() != DiskFault::Unspecified || record.nodes.values().any(|one| one.disk_failed)
 }
 
 /// The set that a move to `node` updates and switches to, instead of copying everything again.

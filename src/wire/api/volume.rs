@@ -1,6 +1,7 @@
 //! Volumes as clients see them.
 
 use quorate_base::time::Timestamp;
+use quorate_model::disk::DiskFault;
 use quorate_state::pb::VolumeRecord;
 
 use crate::{
@@ -19,9 +20,12 @@ pub fn volume(record: &VolumeRecord) -> Volume {
     // To the other nodes of a shared volume, a running import looks like one that has failed.
     let importing = record.nodes.iter().find(|(_, copy)| copy.error == IMPORTING);
     let error = importing.or_else(|| record.nodes.iter().find(|(_, copy)| !copy.error.is_empty()));
+    let fault = Some(record.disk_fault()).filter(|fault| *fault != DiskFault::Unspecified);
+    let message = error.map(|(node, copy)| format!("{node}: {}", copy.error));
+    let message = message.or_else(|| Some(format!("{}: its disk {}", record.home()?, fault?.phrase())));
     let state = match home {
         _ if importing.is_some() => VolumeState::Creating,
-        _ if error.is_some() => VolumeState::Failed,
+        _ if error.is_some() || fault.is_some() => VolumeState::Failed,
         None if !spec.shared => VolumeState::Unbound,
         Some(copy) if !copy.created => VolumeState::Creating,
         _ if !spec.is_writable() && record.copied_ms == 0 => VolumeState::Creating,
@@ -37,7 +41,7 @@ pub fn volume(record: &VolumeRecord) -> Volume {
         driver: spec.driver.clone(),
         shared: spec.shared,
         state: state.into(),
-        message: error.map(|(node, copy)| format!("{node}: {}", copy.error)).unwrap_or_default(),
+        message: message.unwrap_or_default(),
         node: record.home().unwrap_or_default().to_owned(),
         path: home.map(|copy| copy.path.clone()).unwrap_or_default(),
         engine_name: if spec.location.is_empty() { spec.engine_name() } else { String::new() },

@@ -12,7 +12,7 @@ use quorate_base::durable;
 use quorate_wire::agent::DiskLink;
 use serde::{Deserialize, Serialize};
 
-use super::files::{after_catch_up, before_catch_up};
+use super::catch_up::{handler_after, handler_before};
 use crate::volumes::disk::private_dir;
 
 const DIRECTORY: &str = "/run/quorate-disks";
@@ -23,20 +23,28 @@ const RECORD_EXTENSION: &str = "json";
 const LINK_EXTENSION: &str = "files";
 
 /// A disk that fails is given up, so that the other one serves. Holes stay holes when a new standby is filled.
-const DISK_OPTIONS: [(&str, &str); 7] = [
+///
+/// A catch-up starts slowly, and then keeps as much in flight as the link carries in 0.2 s. That is how long a write queues
+/// behind it, however narrow the link is.
+const DISK_OPTIONS: [(&str, &str); 8] = [
     ("on-io-error", "detach"),
     ("al-extents", "1237"),
-    ("rs-discard-granularity", "1048576"),
-    ("resync-rate", "100M"),
-    ("c-fill-target", "4M"),
+    ("rs-discard-granularity", "65536"),
+    ("resync-rate", "2M"),
+    ("c-plan-ahead", "3"),
+    ("c-delay-target", "2"),
+    ("c-fill-target", "0"),
     ("c-min-rate", "20M"),
-    ("c-max-rate", "2G"),
 ];
+/// The rates that DRBD takes, in KiB per second.
+const RATES_KIB: std::ops::RangeInclusive<u64> = 250..=2 << 20;
+/// What blocks are compared by. ext4's metadata ends in its own CRC32C, and so would hide differences from that.
+const DIGEST: (&str, &str) = ("verify-alg", "sha256");
 /// A silent peer is noticed within 2.5 s, and one whose disk hangs within 9 s. Timeouts are in tenths of a second.
 ///
 /// `timeout` must exceed those 2.5 s: each time a blocked send reaches it, the wait for the peer's answer to a ping starts over.
 /// Such a send also holds up all writes for several timeouts after the peer is given up. So the send buffer is as large
-/// as DRBD allows, which is more than the `c-fill-target` of a catch-up.
+/// as DRBD allows.
 const NET_OPTIONS: [(&str, &str); 10] = [
     ("protocol", "C"),
     ("ping-int", "1"),
@@ -88,6 +96,8 @@ pub(super) struct Endpoints {
     pub(super) peer: Ipv4Addr,
     pub(super) port: u16,
     secret: String,
+    #[serde(default)]
+    pub(super) has_digests: bool,
 }
 
 impl Endpoints {
@@ -100,7 +110,13 @@ impl Endpoints {
             peer: link.peer_address.parse().ok()?,
             port: link.port.try_into().ok()?,
             secret: is_plain.then(|| link.secret.clone())?,
+            has_digests: link.has_digests,
         })
+    }
+
+    /// Whether both lead to the same disk. Digests can be added to a connection that is up.
+    pub(super) fn is_same_link(&self, other: &Self) -> bool {
+        *self == Self { has_digests: self.has_digests, ..other.clone() }
     }
 
     /// As `drbdsetup` takes them.
@@ -110,7 +126,7 @@ impl Endpoints {
     }
 
     pub(super) fn flags(&self) -> String {
-        format!("{} --shared-secret={}", flags(&NET_OPTIONS), self.secret)
+        format!("{} --shared-secret={}", flags(&net_options(Some(self))), self.secret)
     }
 }
 
@@ -125,6 +141,22 @@ pub(super) struct Attachment {
     pub(super) guard: Guard,
     /// Those of the last attempt to connect.
     pub(super) endpoints: Option<Endpoints>,
+    /// The most KiB per second of a catch-up or a comparison. 0 if the disk has the settings of an earlier release.
+    #[serde(default)]
+    pub(super) rate_kib: u64,
+    /// Those of the files that the loop devices have.
+    #[serde(default)]
+    pub(super) inodes: Option<[u64; 2]>,
+}
+
+/// The rate for DRBD that is nearest to a limit in bytes per second, of which 0 is none.
+pub(super) fn rate_kib(limit: u64) -> u64 {
+    if limit == 0 { *RATES_KIB.end() } else { (limit >> 10).clamp(*RATES_KIB.start(), *RATES_KIB.end()) }
+}
+
+fn net_options(endpoints: Option<&Endpoints>) -> Vec<(&'static str, &'static str)> {
+    let digest = endpoints.is_some_and(|ends| ends.has_digests).then_some(DIGEST);
+    NET_OPTIONS.into_iter().chain(digest).collect()
 }
 
 fn flags(options: &[(&str, &str)]) -> String {
@@ -135,8 +167,12 @@ fn statements(options: &[(&str, &str)]) -> String {
     Vec::from_iter(options.iter().map(|(name, value)| format!("{name} {value};"))).join(" ")
 }
 
-pub(super) fn disk_flags() -> String {
-    flags(&DISK_OPTIONS)
+pub(super) fn digest_flag() -> String {
+    flags(&[DIGEST])
+}
+
+pub(super) fn disk_flags(rate_kib: u64) -> String {
+    format!("{} --c-max-rate={rate_kib}k", flags(&DISK_OPTIONS))
 }
 
 pub(super) fn resource_name(id: &str) -> String {
@@ -204,12 +240,13 @@ impl Attachment {
         let directory = file(&self.id, LINK_EXTENSION);
         let handler = |script: String| format!("\"cd {} && {script}\"", directory.display());
         let catch_up = statements(&[
-            ("before-resync-target", &handler(before_catch_up())),
-            ("after-resync-target", &handler(after_catch_up())),
+            ("before-resync-target", &handler(handler_before())),
+            ("after-resync-target", &handler(handler_after())),
         ]);
         let disk = statements(&DISK_OPTIONS);
         let fencing = self.guard.fencing();
-        let net = statements(&NET_OPTIONS);
+        let rate = self.rate_kib.max(*RATES_KIB.start());
+        let net = statements(&net_options(self.endpoints.as_ref()));
         let secret = self.endpoints.as_ref().map_or("none", |ends| &ends.secret);
         // The file is invalid without two addresses that no other resource has.
         let [high, low] = (self.minor as u16).to_be_bytes();
@@ -223,13 +260,14 @@ impl Attachment {
             self.data_loop.display(),
             self.metadata_loop.display()
         );
+        // Without quotes, a host name such as `proxy` or `101` is another token.
         // A handler that fails leaves the writes suspended, until the agent has asked the cluster.
         format!(
             "resource {name} {{
   handlers {{ fence-peer \"exit 1\"; {catch_up} {ignored} }}
-  disk {{ fencing {fencing}; {disk} }}
+  disk {{ fencing {fencing}; c-max-rate {rate}k; {disk} }}
   net {{ shared-secret \"{secret}\"; {net} }}
-  on {host} {{ {devices} address ipv4 {own}; }}
+  on \"{host}\" {{ {devices} address ipv4 {own}; }}
   on peer-of-{name} {{ {devices} address ipv4 {peer}; }}
 }}
 "
@@ -249,6 +287,7 @@ mod tests {
             peer_address: "10.210.2.1".into(),
             port: 61500,
             secret: "a1".into(),
+            has_digests: true,
         };
         let addresses = Endpoints::of(&link).map(|ends| ends.addresses());
         assert_eq!(addresses.as_deref(), Some("ipv4:10.210.1.1:61500 ipv4:10.210.2.1:61500"));

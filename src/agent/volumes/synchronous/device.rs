@@ -1,19 +1,29 @@
 //! Carries out the steps of `quorate_model::disk` on a disk that the kernel has.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_model::disk::{Data, Device, Link, Promotion, Step, take_down};
 
 use super::config::{self, Attachment, Endpoints, Guard};
+use super::extents::MIB;
 use super::files::Files;
 use super::tools::{Failure, load_modules, run, run_patiently};
-use super::{firewall, kernel, users};
+use super::{firewall, kernel, metadata, users};
 
 /// Far above the numbers that people and other tools choose.
 const FIRST_MINOR: u32 = 61500;
-/// The journal is committed each second, which also shows that something has been written. Deleted files free their room.
-const MOUNT: &str = "mount -t ext4 -o nodev,nosuid,errors=remount-ro,commit=1,discard,noinit_itable";
+/// All data goes through the journal, which is committed each second. So each `fsync` ends in a write that both machines
+/// flush, where an empty flush would not wait for the standby, and no file is ever longer than its data. Deleted files free
+/// their room.
+const MOUNT: &str =
+    "mount -t ext4 -o nodev,nosuid,errors=remount-ro,data=journal,commit=1,discard,noinit_itable";
+/// The exit codes of `e2fsck` from this one on say that errors are left.
+const UNREPAIRED: i32 = 4;
+/// How often, and how many times, an abort looks whether the disk has answered all requests.
+const DRAIN_PAUSE: Duration = Duration::from_millis(50);
+const DRAIN_LOOKS: usize = 40;
 /// The steps of [`take_down`], each tried a few times.
 const MAX_SHUTDOWN_STEPS: usize = 20;
 const SHUTDOWN_PAUSE: Duration = Duration::from_millis(250);
@@ -43,13 +53,25 @@ async fn new_loop(file: &Path) -> Result<PathBuf, Failure> {
     run("losetup --find --show", &[file]).await.map(PathBuf::from)
 }
 
+/// Has each write fail by itself, and not at some later flush. A file system without direct I/O is left to `has_lost_writes`.
+async fn bypass_cache(device: &Path) {
+    let _unsupported = run("losetup --direct-io=on", &[device]).await;
+}
+
 /// Hands the files of a disk to the kernel, after removing what an interrupted attempt has left there.
-pub(super) async fn attach(id: &str, files: &Files) -> Result<Attachment, Failure> {
+///
+/// A disk that `lacks_blocks` without knowing which gets a full copy.
+pub(super) async fn attach(
+    id: &str,
+    files: &Files,
+    inodes: [u64; 2],
+    lacks_blocks: bool,
+) -> Result<Attachment, Failure> {
     let name = config::resource_name(id);
     load_modules().await?;
     config::include()?;
     let _absent = setup(&format!("down {name}")).await;
-    files.apply_activity_log().await?;
+    metadata::apply_activity_log(&files.metadata()).await?;
     let minor = {
         let _only_one = ATTACHING.lock().await;
         let minor = (FIRST_MINOR..).find(|minor| !kernel::is_taken(*minor)).unwrap_or(FIRST_MINOR);
@@ -60,15 +82,17 @@ pub(super) async fn attach(id: &str, files: &Files) -> Result<Attachment, Failur
     let attached = async {
         let data_loop = new_loop(&files.data()).await?;
         let metadata_loop = new_loop(&files.metadata()).await?;
+        bypass_cache(&data_loop).await;
         let guard = Guard::Off;
-        let options = format!("--fencing={} {}", guard.fencing(), config::disk_flags());
+        let rate_kib = config::rate_kib(0);
+        let options = format!("--fencing={} {}", guard.fencing(), config::disk_flags(rate_kib));
         setup(&format!(
             "attach {minor} {} {} flexible {options}",
             data_loop.display(),
             metadata_loop.display()
         ))
         .await?;
-        if files.has_unflushed_catch_up() {
+        if lacks_blocks {
             tracing::warn!(disk = id, "a catch-up was cut short, so the disk needs a full copy");
             setup(&format!("invalidate {minor}")).await?;
         }
@@ -81,6 +105,8 @@ pub(super) async fn attach(id: &str, files: &Files) -> Result<Attachment, Failur
             metadata_loop,
             guard,
             endpoints: None,
+            rate_kib,
+            inodes: Some(inodes),
         };
         disk.save()?;
         Ok(disk)
@@ -107,7 +133,11 @@ impl Attachment {
             is_primary: status.is_primary,
             data: status.data,
             link: status.link,
-            is_link_ordered: ordered.is_some() && self.endpoints.as_ref() == ordered,
+            is_link_ordered: self
+                .endpoints
+                .as_ref()
+                .zip(ordered)
+                .is_some_and(|(own, new)| own.is_same_link(new)),
             is_suspended: status.is_suspended,
             is_mounted,
         };
@@ -126,6 +156,37 @@ impl Attachment {
         setup(&format!("disk-options {} --fencing={}", self.minor, guard.fencing())).await?;
         self.guard = guard;
         Ok(self.save()?)
+    }
+
+    /// Also gives a disk that an earlier release has attached all present settings.
+    pub(super) async fn set_rate(&mut self, rate_kib: u64) -> Result<(), Failure> {
+        if self.rate_kib == 0 {
+            bypass_cache(&self.data_loop).await;
+        }
+        setup(&format!("disk-options {} {}", self.minor, config::disk_flags(rate_kib))).await?;
+        self.rate_kib = rate_kib;
+        Ok(self.save()?)
+    }
+
+    /// Lets a link that was set up before an upgrade compare, without ending it.
+    pub(super) async fn add_digests(&mut self) -> Result<(), Failure> {
+        let Some(endpoints) = self.endpoints.as_mut().filter(|ends| !ends.has_digests) else { return Ok(()) };
+        setup(&format!("net-options {} {}", endpoints.addresses(), config::digest_flag())).await?;
+        endpoints.has_digests = true;
+        Ok(self.save()?)
+    }
+
+    /// Begins to compare a part with the standby's.
+    pub(super) async fn compare(self, part_mib: Range<u64>) -> Result<(), Failure> {
+        let [start, stop] = [part_mib.start, part_mib.end].map(|mib| mib * (MIB / 512));
+        setup(&format!("verify {} --start={start}s --stop={stop}s", self.minor)).await
+    }
+
+    pub(super) async fn outdate(&self, device: Device) -> Result<(), Failure> {
+        if device.data == Data::Failed {
+            return metadata::outdate(&self.files().metadata()).await;
+        }
+        setup(&format!("outdate {}", self.minor)).await
     }
 
     /// A standby gives way if both disks have been written, because the cluster has chosen the other.
@@ -171,11 +232,30 @@ impl Attachment {
         self.set_guard(Guard::On).await
     }
 
-    /// Waits while the writes are suspended.
+    /// Whether the mounted file system has an error on record.
+    pub(super) fn has_file_system_error(&self) -> bool {
+        kernel::file_system_counter(self.minor, "errors_count").is_some_and(|count| count > 0)
+    }
+
+    /// Repairs what needs no decision. Waits while the writes are suspended.
     pub(super) async fn mount(self) -> Result<(), Failure> {
         let files = self.files();
-        files.format_if_new(&self.device()).await?;
-        run_patiently(MOUNT, &[&self.device(), &files.mount_point()]).await.map(drop)
+        let (device, mount_point) = (self.device(), files.mount_point());
+        files.format_if_new(&device).await?;
+        if run_patiently(MOUNT, &[&device, &mount_point]).await.is_ok() {
+            if !self.has_file_system_error() {
+                return Ok(());
+            }
+            run_patiently("umount", &[&mount_point]).await?;
+        }
+        tracing::warn!(disk = self.id, "repairing the file system of a synchronous disk");
+        if let Err(failure) = run_patiently("e2fsck -f -p", &[&device]).await
+            && failure.code.is_none_or(|code| code >= UNREPAIRED)
+        {
+            let remedy = format!("repair {} with e2fsck, or restore a backup", files.data().display());
+            return Err(format!("{}; {remedy}", failure.message).into());
+        }
+        run_patiently(MOUNT, &[&device, &mount_point]).await.map(drop)
     }
 
     /// Waits while the writes are suspended.
@@ -210,10 +290,26 @@ impl Attachment {
         }
         scan(self.minor, users::kill_all).await?;
         if device.data != Data::Failed {
+            self.drain().await?;
             setup(&format!("detach {} --force", self.minor)).await?;
             scan(self.minor, users::kill_all).await?;
         }
         self.resume().await
+    }
+
+    /// Stops all requests to the disk itself. If a forced detachment overtakes one that then succeeds, the kernel panics.
+    async fn drain(&self) -> Result<(), Failure> {
+        setup(&format!("suspend-io {}", self.minor)).await?;
+        let is_idle = || kernel::status(self.minor).is_none_or(|status| !status.has_local_requests);
+        // One that was let in just before may not be counted at the first look.
+        let mut was_idle = false;
+        for _ in 0..DRAIN_LOOKS {
+            if std::mem::replace(&mut was_idle, is_idle()) && was_idle {
+                return Ok(());
+            }
+            tokio::time::sleep(DRAIN_PAUSE).await;
+        }
+        Err("the file system that has its files does not finish its writes".to_owned().into())
     }
 
     pub(super) async fn detach(&self, device: Device) -> Result<(), Failure> {
@@ -235,9 +331,13 @@ impl Attachment {
         Ok(())
     }
 
-    /// Grows a primary. The new part of two connected disks is equal, since both are empty.
-    pub(super) async fn resize(self, is_replicating: bool) -> Result<(), Failure> {
-        let option = if is_replicating { "--assume-clean" } else { "--assume-peer-has-space" };
+    /// Grows a primary. The new part is empty, as is that of a connected standby, and of any that is built later.
+    pub(super) async fn resize(self, is_replicating: bool, has_peer: bool) -> Result<(), Failure> {
+        let option = match (is_replicating, has_peer) {
+            (true, _) => "--assume-clean",
+            (false, true) => "--assume-peer-has-space",
+            (false, false) => "--assume-peer-has-space --assume-clean",
+        };
         run_patiently(&format!("drbdsetup resize {} {option}", self.minor), &[]).await.map(drop)
     }
 

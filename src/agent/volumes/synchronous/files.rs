@@ -1,92 +1,65 @@
-//! The files of a disk. They are sparse, except for DRBD's metadata, which must be writable on a full file system.
+//! The directory of a disk, and how its files come to be.
 
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_base::durable;
-use quorate_model::disk::{DiskOrder, DiskRole};
-use rustix::fs::FallocateFlags;
+use quorate_model::disk::{DiskFault, DiskOrder, DiskRole, Stamp};
 
-use super::tools::{Failure, run, run_with};
+use super::extents::MIB;
+use super::images::Images;
+use super::metadata::{self, Beginning};
+use super::room;
+use super::tools::{Failure, run_patiently};
 use crate::volumes::disk::private_dir;
+use crate::volumes::headroom;
 
-/// Loop devices and file systems have whole blocks, and DRBD's bitmap has whole bytes.
-const ALIGNMENT: u64 = 1 << 20;
-/// The bitmap has a bit for each 4 KiB.
-const BYTES_PER_BITMAP_BYTE: u64 = 8 * 4096;
-/// The exit code of `drbdmeta outdate` for a disk that is not even whole.
-const INCONSISTENT: i32 = 5;
-/// In DRBD's metadata, the flags of a disk that is whole and was up to date.
-const UP_TO_DATE_FLAGS: u32 = 0x11;
-
-const DATA: &str = "data.img";
-/// Exists while the data file may have blocks from a catch-up that are not flushed. DRBD ticks those off without a flush, so
-/// after a power cut nothing else shows that the disk lacks them.
-const UNFLUSHED: &str = "unflushed";
-/// Its name while the agent flushes, so that the agent never removes the marker of a catch-up that begins meanwhile.
-const FLUSHING: &str = "flushing";
-
-/// What the kernel runs in a disk's directory before it catches up.
-pub(super) fn before_catch_up() -> String {
-    format!("touch {UNFLUSHED} && sync {UNFLUSHED} .")
-}
-
-/// The same afterwards. It does what [`Files::flush_catch_up`] does, and needs no agent.
-pub(super) fn after_catch_up() -> String {
-    format!("sync {DATA} && rm -f {UNFLUSHED} {FLUSHING} && sync .")
-}
+pub(super) const DATA: &str = "data.img";
+const METADATA: &str = "drbd.img";
+/// The metadata gets its name last, so an attempt that was interrupted counts for nothing.
+const NEW_METADATA: &str = "drbd.new";
+/// Exists until a new primary has its file system.
+const UNFORMATTED: &str = "unformatted";
+/// Has the time of the last change of roles, and whether that has made this disk the primary.
+const ROLE: &str = "role";
+/// From this size on, `mkfs.ext4` would make the journal larger than 64 MiB. Each copy and comparison reads all of it.
+const LARGE_BYTES: u64 = 8 << 30;
 
 /// The directory of one disk.
 #[derive(Debug, Clone)]
 pub(super) struct Files(PathBuf);
 
-/// The size that a disk gets for an order.
-pub(super) fn aligned_size(order: &DiskOrder) -> u64 {
-    order.size_bytes.next_multiple_of(ALIGNMENT)
+/// The size that a disk gets for an order. Loop devices and file systems have whole blocks, and DRBD's bitmap has whole words.
+pub(super) const fn aligned_size(order: &DiskOrder) -> u64 {
+    order.size_bytes.next_multiple_of(MIB)
 }
 
-fn open(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(false).mode(0o600).open(path)
-}
-
-/// Never shrinks either file.
-fn extend(data: &Path, metadata: &Path, bytes: u64) -> io::Result<()> {
-    let file = open(metadata)?;
-    let metadata_bytes = (bytes / BYTES_PER_BITMAP_BYTE).next_multiple_of(ALIGNMENT) + ALIGNMENT;
-    if rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, metadata_bytes)
-        == Err(rustix::io::Errno::NOSPC)
-    {
-        return Err(io::ErrorKind::StorageFull.into());
-    }
-    for (file, bytes) in [(file, metadata_bytes), (open(data)?, bytes)] {
-        file.set_len(bytes.max(file.metadata()?.len()))?;
-        file.sync_all()?;
-    }
-    Ok(())
-}
-
-fn unless_absent(result: io::Result<()>) -> io::Result<()> {
+pub(super) fn unless_absent(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), Failure> {
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Failure> {
     Ok(tokio::task::spawn_blocking(work).await.map_err(io::Error::from)??)
 }
 
-/// What `drbdmeta restore-md` reads. With the size on record, the first attachment marks no block as changed.
-fn first_metadata(order: &DiskOrder) -> String {
-    let flags = if order.role() == DiskRole::Primary { UP_TO_DATE_FLAGS } else { 0 };
-    let generation = order.origin.max(ALIGNMENT);
-    let sectors = aligned_size(order) / 512;
-    let unused = "0x0000000000000000;";
-    format!(
-        "version \"v08\";\nuuid {{ 0x{generation:016X}; {unused} {unused} {unused} flags 0x{flags:08X}; }}\n\
-         la-size-sect {sectors};\nbm-byte-per-bit 4096;\ndevice-uuid 0x{generation:016X};\nla-peer-max-bio-size 0;\n\
-         al-stripes 1;\nal-stripe-size-4k 8;\nbm {{ }}\n"
-    )
+/// The metadata of a primary that has all its data.
+fn whole(order: &DiskOrder, size_bytes: u64) -> Beginning {
+    // DRBD gives small generations a meaning.
+    Beginning { generation: order.origin.max(MIB), size_bytes, missing: None }
+}
+
+/// The metadata of a new standby. `fault` is what was wrong with the files that it had.
+fn empty(order: &DiskOrder, fault: DiskFault) -> Option<Beginning> {
+    if let Some(seed) = order.seed.as_ref().filter(|seed| seed.generation != 0) {
+        let missing = Some(seed.bounds_mib.clone());
+        return Some(Beginning { generation: seed.generation, size_bytes: seed.size_bytes, missing });
+    }
+    let has_never_connected = order.origin != 0 && !order.keeps_evidence && !fault.is_damage();
+    has_never_connected.then(|| Beginning { missing: Some(Vec::new()), ..whole(order, aligned_size(order)) })
 }
 
 impl Files {
@@ -94,7 +67,7 @@ impl Files {
         Self(class_directory.join("disks").join(id))
     }
 
-    pub(super) fn at(directory: PathBuf) -> Self {
+    pub(super) const fn at(directory: PathBuf) -> Self {
         Self(directory)
     }
 
@@ -102,12 +75,20 @@ impl Files {
         &self.0
     }
 
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
     pub(super) fn data(&self) -> PathBuf {
-        self.0.join(DATA)
+        self.path(DATA)
     }
 
     pub(super) fn metadata(&self) -> PathBuf {
-        self.0.join("drbd.img")
+        self.path(METADATA)
+    }
+
+    pub(super) fn images(&self) -> [PathBuf; 2] {
+        [self.data(), self.metadata()]
     }
 
     pub(super) fn mount_point(&self) -> PathBuf {
@@ -118,119 +99,105 @@ impl Files {
         directory.join("mnt")
     }
 
-    /// Exists until a new primary has its file system.
-    fn unformatted(&self) -> PathBuf {
-        self.0.join("unformatted")
-    }
-
-    /// Has the time of the last change of roles, and whether that has made this disk the primary.
-    fn role(&self) -> PathBuf {
-        self.0.join("role")
-    }
-
     pub(super) fn exist(&self) -> bool {
-        self.data().exists() && self.metadata().exists()
-    }
-
-    fn markers(&self) -> [PathBuf; 2] {
-        [UNFLUSHED, FLUSHING].map(|name| self.0.join(name))
-    }
-
-    pub(super) fn has_unflushed_catch_up(&self) -> bool {
-        self.markers().iter().any(|marker| marker.exists())
-    }
-
-    /// Removes the marker that a failed handler has left, or a catch-up that never began. It stays unless the disk `is_whole`.
-    pub(super) async fn flush_catch_up(
-        &self,
-        is_whole: impl Fn() -> bool + Send + 'static,
-    ) -> Result<(), Failure> {
-        if !self.has_unflushed_catch_up() || !is_whole() {
-            return Ok(());
-        }
-        let data = self.data();
-        let [unflushed, flushing] = self.markers();
-        blocking(move || {
-            unless_absent(fs::rename(unflushed, &flushing))?;
-            // A catch-up may have begun before the marker was renamed.
-            if !is_whole() {
-                return Ok(());
-            }
-            File::open(data)?.sync_all()?;
-            unless_absent(fs::remove_file(&flushing))?;
-            durable::sync_parent(&flushing)
-        })
-        .await
+        self.images().iter().all(|image| image.exists())
     }
 
     pub(super) fn size_bytes(&self) -> u64 {
-        fs::metadata(self.data()).map_or(0, |found| found.len())
+        fs::metadata(self.data()).map_or(0, |found| found.len() / MIB * MIB)
     }
 
-    /// The metadata gets its name last, so an attempt that was interrupted counts for nothing.
-    pub(super) async fn create(&self, order: &DiskOrder) -> Result<(), Failure> {
+    /// The room that the data takes on this machine.
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        fs::metadata(self.data()).map_or(0, |found| found.blocks() * 512)
+    }
+
+    /// Makes empty files, in place of any that have this `fault`.
+    pub(super) async fn create(&self, order: &DiskOrder, fault: DiskFault) -> Result<(), Failure> {
         let is_primary = order.role() == DiskRole::Primary;
-        let new_metadata = self.0.join("drbd.new");
+        let needed_bytes = order.seed.as_ref().map_or(0, |seed| seed.allocated_bytes);
         let files = self.clone();
-        let new = new_metadata.clone();
-        let bytes = aligned_size(order);
-        blocking(move || {
+        let free_bytes = blocking(move || {
             private_dir(&files.mount_point())?;
-            let earlier = [files.metadata(), files.data(), new.clone()];
-            for file in earlier.into_iter().chain(files.markers()).filter(|file| file.exists()) {
-                fs::remove_file(file)?;
+            unless_absent(fs::remove_file(files.metadata()))?;
+            if fault == DiskFault::RolledBack {
+                files.move_to_older(needed_bytes)?;
+            }
+            unless_absent(fs::remove_file(files.data()))?;
+            if !headroom::fits(&files.0, needed_bytes)? {
+                let needed_mib = needed_bytes.div_ceil(MIB);
+                return Err(io::Error::other(format!(
+                    "the node has no room for {needed_mib}MiB: free some space"
+                )));
+            }
+            if files.has_older() {
+                files.mark_unflushed()?;
+            } else {
+                files.remove_markers()?;
             }
             if is_primary {
-                File::create(files.unformatted())?;
+                File::create(files.path(UNFORMATTED))?;
             }
-            extend(&files.data(), &new, bytes)
+            Ok(headroom::space(&files.0)?.0)
         })
         .await?;
-        metadata_command(&new_metadata, &["create-md".as_ref()]).await?;
-        if is_primary || order.origin != 0 {
-            // It is read twice, which a pipe does not allow.
-            let text = tempfile::NamedTempFile::new_in(&self.0)?;
-            fs::write(&text, first_metadata(order))?;
-            metadata_command(&new_metadata, &["restore-md".as_ref(), text.path().as_os_str()]).await?;
-        }
+        let own_bytes = if order.may_grow && order.keeps_evidence { room::first_size(free_bytes) } else { 0 };
+        let bytes = aligned_size(order).max(own_bytes / MIB * MIB);
+        self.complete(order, bytes, if is_primary { Some(whole(order, bytes)) } else { empty(order, fault) })
+            .await
+    }
+
+    /// Gives up an unfinished catch-up for the whole state from before it.
+    pub(super) async fn revert(&self, order: &DiskOrder) -> Result<(), Failure> {
         let files = self.clone();
+        blocking(move || files.link_older()).await?;
+        let bytes = aligned_size(order).max(self.size_bytes());
+        self.complete(order, bytes, Some(whole(order, bytes))).await?;
+        let files = self.clone();
+        blocking(move || files.remove_markers()).await?;
+        self.clone().end_catch_up().await
+    }
+
+    /// Gives the data file its size, new metadata and a stamp.
+    async fn complete(
+        &self,
+        order: &DiskOrder,
+        bytes: u64,
+        beginning: Option<Beginning>,
+    ) -> Result<(), Failure> {
+        let new = self.path(NEW_METADATA);
+        let (id, paths) = (order.id.clone(), [self.data(), new.clone()]);
+        let mut images = blocking(move || {
+            let [_, new] = &paths;
+            unless_absent(fs::remove_file(new))?;
+            let images = Images::open(&id, &paths, true)?;
+            images.grow(bytes).map(|()| images)
+        })
+        .await?;
+        metadata::create(&new, beginning).await?;
+        let (files, stamp) = (self.clone(), order.keeps_evidence.then(|| Stamp::first(order)));
         blocking(move || {
-            open(&new_metadata)?.sync_all()?;
-            fs::rename(new_metadata, files.metadata())?;
+            stamp.map_or(Ok(()), |stamp| images.write_stamp(stamp))?;
+            File::open(&new)?.sync_all()?;
+            fs::rename(new, files.metadata())?;
             files.0.ancestors().take(3).try_for_each(durable::sync_directory)
         })
         .await
     }
 
-    pub(super) async fn grow(&self, bytes: u64) -> Result<(), Failure> {
-        let files = self.clone();
-        blocking(move || extend(&files.data(), &files.metadata(), bytes)).await
-    }
-
     /// Gives a new primary its file system, through the device so that the standby gets it too.
     pub(super) async fn format_if_new(&self, device: &Path) -> Result<(), Failure> {
-        let marker = self.unformatted();
+        let marker = self.path(UNFORMATTED);
         if !marker.exists() {
             return Ok(());
         }
+        let journal = if self.size_bytes() >= LARGE_BYTES { "-J size=64" } else { "" };
         // The file is all zeros, which ext4 need not write again. Before e2fsprogs 1.47, it can only put that off.
-        let format = "mkfs.ext4 -F -q -m0 -T default -b 4096 -E nodiscard";
-        if run(&format!("{format},assume_storage_prezeroed=1"), &[device]).await.is_err() {
-            run(&format!("{format},lazy_itable_init=1,lazy_journal_init=1"), &[device]).await?;
+        let format = format!("mkfs.ext4 -F -q -m0 -T default -b 4096 {journal} -E nodiscard");
+        if run_patiently(&format!("{format},assume_storage_prezeroed=1"), &[device]).await.is_err() {
+            run_patiently(&format!("{format},lazy_itable_init=1,lazy_journal_init=1"), &[device]).await?;
         }
         blocking(move || fs::remove_file(&marker).and_then(|()| durable::sync_parent(&marker))).await
-    }
-
-    /// Marks the blocks that a crashed primary may have been writing, which the kernel requires.
-    pub(super) async fn apply_activity_log(&self) -> Result<(), Failure> {
-        metadata_command(&self.metadata(), &["apply-al".as_ref()]).await
-    }
-
-    pub(super) async fn outdate(&self) -> Result<(), Failure> {
-        match metadata_command(&self.metadata(), &["outdate".as_ref()]).await {
-            Err(failure) if failure.code != Some(INCONSISTENT) => Err(failure),
-            _ => Ok(()),
-        }
     }
 
     pub(super) async fn remove(&self) -> Result<(), Failure> {
@@ -240,50 +207,13 @@ impl Files {
 
     /// When the roles last changed, and whether this disk has been the primary since.
     pub(super) fn last_role(&self) -> Option<(u64, bool)> {
-        let text = fs::read_to_string(self.role()).ok()?;
+        let text = fs::read_to_string(self.path(ROLE)).ok()?;
         let (changed_ms, is_primary) = text.trim().split_once(' ')?;
         changed_ms.parse().ok().zip(is_primary.parse().ok())
     }
 
     pub(super) async fn save_role(&self, (changed_ms, is_primary): (u64, bool)) -> Result<(), Failure> {
-        let file = self.role();
+        let file = self.path(ROLE);
         blocking(move || durable::replace(&file, format!("{changed_ms} {is_primary}\n").as_bytes())).await
-    }
-}
-
-async fn metadata_command(file: &Path, words: &[&OsStr]) -> Result<(), Failure> {
-    let arguments = [&[file.as_os_str(), "flex-external".as_ref()], words].concat();
-    run_with("drbdmeta --force - v08", &arguments, "").await.map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    use super::*;
-
-    fn run_handler(files: &Files, script: &str) {
-        let status = std::process::Command::new("sh").args(["-c", script]).current_dir(&files.0).status();
-        assert!(status.unwrap().success());
-    }
-
-    #[tokio::test]
-    async fn a_catch_up_counts_as_unflushed_until_the_whole_disk_is_flushed() {
-        let directory = tempfile::tempdir().unwrap();
-        let files = Files::at(directory.path().to_owned());
-        File::create(files.data()).unwrap();
-        run_handler(&files, &before_catch_up());
-        files.flush_catch_up(|| false).await.unwrap();
-        assert!(files.has_unflushed_catch_up());
-
-        let was_whole = AtomicBool::new(true);
-        files.flush_catch_up(move || was_whole.swap(false, Ordering::Relaxed)).await.unwrap();
-        assert!(files.has_unflushed_catch_up());
-        run_handler(&files, &after_catch_up());
-        assert!(!files.has_unflushed_catch_up());
-
-        run_handler(&files, &before_catch_up());
-        files.flush_catch_up(|| true).await.unwrap();
-        assert!(!files.has_unflushed_catch_up());
     }
 }

@@ -1,28 +1,33 @@
 //! Brings one disk to what its order says, and keeps it there.
 
+mod comparison;
+mod evidence;
 mod maintenance;
+mod space;
 mod status;
+mod steps;
 
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use quorate_base::Mono;
-use quorate_model::disk::{Data, Device, DiskOrder, DiskRole, Found, Memory, Step, take_down};
+use quorate_model::disk::{Data, Device, DiskOrder, DiskRole, Found, Link, Memory, Step, take_down};
+use quorate_wire::agent::DiskSeed;
 
+use self::comparison::Comparisons;
+use self::evidence::Knowledge;
+use self::space::Space;
 use super::config::{Attachment, Endpoints};
 use super::files::Files;
+use super::sentry::POLL;
 use super::tools::Failure;
-use super::upkeep::Flushes;
-use super::{Disks, Shutdown, Wishes, device};
+use super::{Disks, Shutdown, Wishes, kernel};
 use crate::volumes::class_dir::ClassDir;
 use crate::volumes::headroom;
 
-/// How often the kernel's state is read. Suspended writes wait half of this on average.
-pub(super) const POLL: Duration = Duration::from_millis(250);
 /// The pause before the same step is taken again.
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
-/// The pause before a disk that has failed is attached again, and between two checks of its firewall.
+/// The pause before a disk that has failed is attached again, and between two looks at one that is idle.
 const LONG_PAUSE: Duration = Duration::from_secs(10);
 /// A step that has been needed for this long without a break is reported. Many fail once, while the peer changes too.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -30,15 +35,27 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const FAILED: &str =
     "the file system that has its files is full or has failed: free some space, or repair it";
 
-/// Work that waits while the writes are suspended, and so runs beside the steps that end a suspension.
+/// Work that can take long or wait for suspended writes, and so runs beside the steps that end a suspension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Chore {
     Step(Step),
-    Flush,
+    /// Keeps the whole state before a catch-up.
+    Prepare,
+    /// Deletes that again.
+    Tidy,
+    /// Finds what a seed or a comparison must cover.
+    Survey,
+    /// Begins the next part of a comparison.
+    Compare,
+    /// Grows the files to this size.
+    Extend(u64),
+    Resize,
     /// Grows the file system to this size.
     Fill(u64),
-    Resize,
 }
+
+/// Only a survey has a result.
+type Outcome = Result<Option<DiskSeed>, Failure>;
 
 /// The step that was taken last.
 #[derive(Debug)]
@@ -49,11 +66,20 @@ struct Attempt {
     error: Option<String>,
 }
 
+/// What a primary proposes for its next standby.
+#[derive(Debug)]
+struct Proposal {
+    /// The session in which it is made. A seed must not predate a connection to an earlier standby.
+    session: u64,
+    secret: String,
+    seed: Option<DiskSeed>,
+}
+
 /// What a look at the disk has found.
 #[derive(Debug, Clone, Copy)]
 struct Look {
     found: Found,
-    unsent_bytes: Option<u64>,
+    status: Option<kernel::Status>,
 }
 
 impl Look {
@@ -62,6 +88,10 @@ impl Look {
             Found::Device(device) => Some(device),
             Found::Nothing | Found::Files => None,
         }
+    }
+
+    fn is_mounted(self) -> bool {
+        self.device().is_some_and(|device| device.is_mounted)
     }
 }
 
@@ -74,21 +104,21 @@ pub(super) struct Worker<'a> {
     memory: Option<Memory>,
     last_role: Option<(u64, bool)>,
     attempt: Option<Attempt>,
-    chore: Option<(Chore, BoxFuture<'static, Result<(), Failure>>)>,
+    chore: Option<(Chore, BoxFuture<'static, Outcome>)>,
     /// Since when the disk has been unusable after an I/O error.
     failed_at: Option<Mono>,
     /// Whether this agent has made the device give up its disk, which is no failure.
     has_aborted: bool,
-    flushes: Flushes,
-    /// The size that the loop device is known to have.
-    loop_bytes: u64,
-    /// The same for the file system.
-    file_system_bytes: u64,
+    knowledge: Knowledge,
+    space: Space,
+    comparisons: Comparisons<'a>,
     /// The most that the standby has lacked since it began to catch up.
     lacked_bytes: u64,
     /// When the disk last tried to grow, or checked its firewall.
     maintained_at: Option<Mono>,
-    secret: String,
+    /// When upkeep last failed.
+    upset_at: Option<Mono>,
+    proposal: Option<Proposal>,
 }
 
 impl<'a> Worker<'a> {
@@ -107,12 +137,13 @@ impl<'a> Worker<'a> {
             chore: None,
             failed_at: None,
             has_aborted: false,
-            flushes: Flushes::default(),
-            loop_bytes: 0,
-            file_system_bytes: 0,
+            knowledge: Knowledge::default(),
+            space: Space::default(),
+            comparisons: Comparisons::default(),
             lacked_bytes: 0,
             maintained_at: None,
-            secret: String::new(),
+            upset_at: None,
+            proposal: None,
         }
     }
 
@@ -129,6 +160,10 @@ impl<'a> Worker<'a> {
             if wish.is_deleted && look.device().is_none() && self.delete().await {
                 return self.id;
             }
+            if let Some(order) = &wish.order {
+                self.weigh_evidence(order, look);
+                self.measure_space(order, look);
+            }
             let step = self.decide(&wish, look);
             let condition = self.condition(&wish, look, step);
             self.disks.announce(&self.id, condition);
@@ -140,33 +175,55 @@ impl<'a> Worker<'a> {
                 Some(_) => {}
                 None => Box::pin(self.maintain(&wish, look)).await,
             }
+            let is_idle = step.is_none() && !wish.is_deleted && self.is_idle(wish.order.as_ref(), look);
+            let post = self.knowledge.post();
             let chore = OptionFuture::from(self.chore.as_mut().map(|(_, work)| work));
-            let ended = tokio::select! {
-                Some(result) = chore => Some(result),
-                _ = changes.changed() => None,
-                () = self.disks.clock.sleep(POLL) => None,
-            };
-            if let Some(result) = ended {
-                self.end_chore(result);
+            tokio::select! {
+                Some(outcome) = chore => self.end_chore(outcome),
+                Some(result) = OptionFuture::from(self.knowledge.inspection.as_mut()) => self.end_inspection(result),
+                _ = changes.changed() => {}
+                Some(()) = OptionFuture::from(post.as_ref().map(|post| post.news())) => {}
+                () = self.disks.clock.sleep(if is_idle { LONG_PAUSE } else { POLL }) => {}
             }
         }
     }
 
+    /// Whether nothing is due unless the sentry or the leader has news.
+    fn is_idle(&self, order: Option<&DiskOrder>, look: Look) -> bool {
+        let is_watched = look.device().is_none() || self.knowledge.post().is_some();
+        let is_growing =
+            order.zip(look.device()).is_some_and(|(order, device)| self.is_growing(order, device));
+        let awaits_files = look.found == Found::Nothing;
+        is_watched
+            && self.knowledge.is_settled(look)
+            && !self.comparisons.is_active()
+            && !is_growing
+            && !awaits_files
+    }
+
     fn look(&mut self, order: Option<&DiskOrder>) -> Look {
         let ordered = order.and_then(|order| Endpoints::of(order.link.as_ref()?));
-        let Some((device, status)) = self.attachment.as_ref().and_then(|disk| disk.observe(ordered.as_ref()))
+        let Some((mut device, status)) =
+            self.attachment.as_ref().and_then(|disk| disk.observe(ordered.as_ref()))
         else {
-            // Another program has taken it down.
+            // Another program may have taken it down.
             self.attachment.take().inspect(Attachment::forget);
+            self.knowledge.let_go();
+            self.comparisons = Comparisons::default();
             let found = if self.files.exist() { Found::Files } else { Found::Nothing };
-            return Look { found, unsent_bytes: None };
+            return Look { found, status: None };
         };
         if device.data == Data::Failed && !self.has_aborted && self.failed_at.is_none() {
             tracing::error!(disk = self.id, "a synchronous disk has failed: {FAILED}");
             self.failed_at = Some(self.now());
         }
+        match &mut device.link {
+            // The remaining parts come first.
+            Link::Connected(peer) => peer.differs &= !self.comparisons.is_active(),
+            Link::None | Link::Connecting => self.comparisons.interrupt(),
+        }
         self.lacked_bytes = status.unsent_bytes.map_or(0, |bytes| bytes.max(self.lacked_bytes));
-        Look { found: Found::Device(device), unsent_bytes: status.unsent_bytes }
+        Look { found: Found::Device(device), status: Some(status) }
     }
 
     /// Following it could mount stale data, or overwrite the newest with that.
@@ -176,27 +233,36 @@ impl<'a> Worker<'a> {
     }
 
     fn decide(&mut self, wish: &Wish, look: Look) -> Option<Step> {
-        if wish.is_deleted || wish.shutdown == Some(Shutdown::Abort) {
-            let is_in_the_way = |device: &Device| wish.is_deleted || device.is_mounted;
-            return look.device().filter(is_in_the_way).map(take_down);
+        let is_done_for_now =
+            wish.shutdown.is_some() && look.device().is_none_or(|device| !device.is_primary);
+        if wish.is_deleted || is_done_for_now || wish.shutdown == Some(Shutdown::Abort) {
+            return look.device().map(take_down);
         }
         let Some(order) = wish.order.as_ref().filter(|order| !self.is_disputed(order)) else {
-            let must_unmount =
-                wish.shutdown.is_some() && look.device().is_some_and(|device| device.is_mounted);
-            return must_unmount.then_some(Step::Unmount);
+            let step = if look.is_mounted() { Step::Unmount } else { Step::Demote };
+            return wish.shutdown.map(|_| step);
         };
-        self.memory.get_or_insert_with(|| Memory::new(order)).next(order, look.found)
+        let evidence = self.evidence(order);
+        let memory = self.memory.get_or_insert_with(|| Memory::new(order));
+        memory.evidence = evidence;
+        let step = memory.next(order, look.found);
+        let relies_on_files = matches!(step, Some(Step::Connect | Step::Promote(_)));
+        step.filter(|_| !(relies_on_files && self.knowledge.is_blind()))
     }
 
     fn may_take(&self, step: Step) -> bool {
         let ends_suspension = matches!(step, Step::Resume | Step::Abort | Step::Connect | Step::Disconnect);
+        let is_unhindered = self.chore.as_ref().is_none_or(|(chore, _)| match chore {
+            Chore::Prepare | Chore::Tidy => ends_suspension && step != Step::Connect,
+            _ => ends_suspension,
+        });
         let is_repeated = self.attempt.as_ref().filter(|last| last.step == step);
         let is_too_soon = is_repeated.is_some_and(|last| self.now().since(last.last_at) < REPEAT_PAUSE);
         let has_recovered = |failed_at: Mono| {
             self.now().since(failed_at) >= LONG_PAUSE && headroom::check(self.files.directory()).is_ok()
         };
         let would_fail_again = step == Step::Attach && !self.failed_at.is_none_or(has_recovered);
-        (self.chore.is_none() || ends_suspension) && !is_too_soon && !would_fail_again
+        is_unhindered && !is_too_soon && !would_fail_again
     }
 
     async fn take(&mut self, step: Step, wish: &Wish, look: Look) {
@@ -219,72 +285,29 @@ impl<'a> Worker<'a> {
         self.attempt = Some(Attempt { step, first_at, last_at: self.now(), error });
     }
 
-    async fn execute(&mut self, step: Step, order: Option<&DiskOrder>, look: Look) -> Result<(), Failure> {
-        let Some((disk, device)) = self.attachment.as_mut().zip(look.device()) else {
-            return self.bring_up(step, order).await;
-        };
-        let chore = match step {
-            Step::Mount => {
-                disk.guard().await?;
-                disk.clone().mount().boxed()
-            }
-            Step::Unmount => disk.clone().unmount().boxed(),
-            Step::Evict => disk.clone().evict().boxed(),
-            Step::Connect => {
-                let endpoints = order.and_then(|order| Endpoints::of(order.link.as_ref()?));
-                let endpoints = endpoints.ok_or_else(|| "the order has no valid addresses".to_owned())?;
-                return disk
-                    .connect(endpoints, order.is_some_and(|order| order.role() == DiskRole::Standby))
-                    .await;
-            }
-            Step::Disconnect => return disk.disconnect().await,
-            Step::Promote(promotion) => return disk.promote(promotion).await,
-            Step::Demote => return disk.demote().await,
-            Step::Resume => return disk.resume().await,
-            Step::Abort => {
-                self.has_aborted = true;
-                return disk.abort(device).await;
-            }
-            Step::Detach => return disk.detach(device).await,
-            Step::Outdate => {
-                self.files.outdate().await?;
-                self.memory.iter_mut().for_each(|memory| memory.has_outdated = true);
-                return Ok(());
-            }
-            Step::Create | Step::Attach => return Ok(()),
-        };
-        self.chore = Some((Chore::Step(step), chore));
-        Ok(())
+    fn begin(&mut self, chore: Chore, work: impl Future<Output = Result<(), Failure>> + Send + 'static) {
+        self.chore = Some((chore, Box::pin(async move { work.await.map(|()| None) })));
     }
 
-    async fn bring_up(&mut self, step: Step, order: Option<&DiskOrder>) -> Result<(), Failure> {
-        if let (Step::Create, Some(order)) = (step, order) {
-            self.parent.check()?;
-            return self.files.create(order).await;
-        }
-        self.loop_bytes = self.files.size_bytes();
-        self.attachment = Some(device::attach(&self.id, &self.files).await?);
-        self.memory.iter_mut().for_each(|memory| memory.has_outdated = false);
-        self.has_aborted = false;
-        self.failed_at = None;
-        self.file_system_bytes = 0;
-        Ok(())
-    }
-
-    fn end_chore(&mut self, result: Result<(), Failure>) {
+    fn end_chore(&mut self, outcome: Outcome) {
         let Some((chore, _)) = self.chore.take() else { return };
-        match (chore, result) {
-            (Chore::Step(step), result) => {
+        match (chore, outcome) {
+            (Chore::Step(step), outcome) => {
                 let now = self.now();
                 if let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.step == step) {
-                    attempt.error = result.err().map(|failure| failure.message);
+                    attempt.error = outcome.err().map(|failure| failure.message);
                     attempt.last_at = now;
                 }
             }
-            (Chore::Fill(bytes), Ok(())) => self.file_system_bytes = bytes,
-            (_, Ok(())) => {}
+            // The connection need not wait, and has not been refused.
+            (Chore::Prepare, Ok(_)) => self.attempt = None,
+            (Chore::Survey, Ok(Some(survey))) => self.use_survey(survey),
+            (Chore::Extend(bytes), Ok(_)) => self.space.loop_bytes = bytes,
+            (Chore::Fill(bytes), Ok(_)) => self.space.file_system_bytes = bytes,
+            (_, Ok(_)) => {}
             (_, Err(failure)) => {
-                tracing::warn!(disk = self.id, ?chore, error = failure.message, "upkeep has failed")
+                self.comparisons.interrupt();
+                self.note_upset(&failure);
             }
         }
     }

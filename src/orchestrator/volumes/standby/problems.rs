@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{
-    disk::SyncState,
+    disk::{DiskFault, SyncState},
     protection::{is_scheduled, promotion_limit},
 };
 use quorate_state::{
     State,
     notification::with_reason,
-    pb::VolumeRecord,
+    pb::{DiskPair, VolumeRecord},
     volume::{
         self, disks,
         groups::Group,
@@ -151,7 +151,8 @@ impl Protected<'_, '_> {
         let is_first =
             standby::sets(view, group).iter().flat_map(|set| &set.copies).all(|copy| copy.copied_ms == 0)
                 && group.volumes.iter().all(|record| record.promotion.is_none());
-        let is_progressing = pair.state() == SyncState::Syncing || pair.origin != 0;
+        let is_preparing = pair.standby.as_ref().is_some_and(|disk| disk.is_preparing);
+        let is_progressing = pair.state() == SyncState::Syncing || pair.origin != 0 || is_preparing;
         let reason = match (are_both_up && !has_error && is_progressing, is_first) {
             (true, true) => Reason::Copying,
             (true, false) => Reason::Syncing,
@@ -232,7 +233,13 @@ pub(crate) const RECONNECT: &str =
 
 /// Says that the data of a volume is gone, or can no longer be written.
 #[must_use]
-pub fn of_lost(record: &VolumeRecord) -> Option<(Reason, String)> {
+pub fn of_lost(view: &State, record: &VolumeRecord) -> Option<(Reason, String)> {
+    let unable =
+        disks::of_volume(view, record.spec()).filter(|_| record.disk_fault() != DiskFault::Unspecified);
+    if let Some(disk) = unable.map(DiskPair::primary).filter(|_| !standby::is_lost(record)) {
+        let what = format!("its disk on {} {}", disk.node, disk.fault().phrase());
+        return Some((Reason::DiskFailed, with_reason(&what, &disk.error)));
+    }
     let (node, report) = record.nodes.iter().find(|(_, report)| report.lost || report.disk_failed)?;
     Some(if report.lost {
         (Reason::Lost, with_reason(&format!("its data has vanished on {node}"), &report.error))

@@ -35,6 +35,16 @@ pub fn shortfall(pair: &DiskPair) -> Option<String> {
     let cause = error.map(|disk| format!(" (on {}: {})", disk.node, disk.error)).unwrap_or_default();
     Some(match pair.state() {
         SyncState::InSync => return None,
+        _ if standby.fault().is_damage() => {
+            format!("on {node} {}, and is built anew{cause}", standby.fault().phrase())
+        }
+        SyncState::Syncing if pair.is_doubted => {
+            format!(
+                "on {node} is catching up, and is compared after an unclean stop: {}%{cause}",
+                pair.percent
+            )
+        }
+        SyncState::Stale if standby.is_preparing => format!("on {node} is being prepared{cause}"),
         SyncState::Syncing => format!("on {node} is catching up: {}%{cause}", pair.percent),
         SyncState::Stale | SyncState::Unspecified if pair.synced_ms > 0 => {
             format!("on {node} is stale, and gets no writes{cause}")
@@ -81,7 +91,9 @@ impl<'a> Protected<'a, '_> {
         let link_changed = Timestamp::from_millis(pair.link_changed_ms.max(pair.synced_ms));
         let since = nodes.map(|node| node.status_since).fold(link_changed, Timestamp::max);
         let is_unconnected = pair.state() == SyncState::Stale && !pair.primary().is_connected;
-        is_unconnected && at.now.since(since.max(at.takeover)) >= RETURN_PATIENCE
+        // Until then, the two do not try to connect.
+        let is_prepared = !pair.is_on_trial && pair.standby.as_ref().is_some_and(|disk| !disk.is_preparing);
+        is_unconnected && is_prepared && at.now.since(since.max(at.takeover)) >= RETURN_PATIENCE
     }
 
     /// Whether the standby stays where it is.

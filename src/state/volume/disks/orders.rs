@@ -10,8 +10,10 @@ use quorate_proto::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::evidence;
 use crate::{
     State,
+    feature::Feature,
     pb::{DiskPair, NodeStorage, PairedDisk, VolumeRecord},
     volume::{self, standby::shutdown, transfers},
 };
@@ -31,6 +33,11 @@ pub fn of_node(state: &State, node: &str) -> SyncDisksResponse {
 pub(super) fn on_primary<'a>(state: &'a State, pair: &'a DiskPair) -> impl Iterator<Item = &'a VolumeRecord> {
     let all = state.list::<VolumeRecord>(&format!("{}/", pair.namespace));
     all.filter(|record| record.spec().disk_id() == Some(pair.primary().id.as_str()))
+}
+
+/// Whether the primary has a volume without a size.
+pub(super) fn may_grow(state: &State, pair: &DiskPair) -> bool {
+    on_primary(state, pair).any(|record| record.spec().size_bytes == 0)
 }
 
 /// Whether a pair's only disk is a former standby, which is not mounted.
@@ -64,6 +71,10 @@ fn order(state: &State, pair: &DiskPair, disk: &PairedDisk) -> DiskOrder {
     };
     let peer =
         pair.disks().find(|other| other.id != disk.id).and_then(|other| volume::node(state, &other.node));
+    // The disk of a trial must not reach the last good one, and a standby must not be built twice from one seed.
+    let is_isolated = role == DiskRole::Standby && (pair.is_on_trial || pair.seed.is_some());
+    let own = volume::node(state, &disk.node).filter(|_| !is_isolated);
+    let standby = pair.standby.as_ref().filter(|_| role == DiskRole::Primary);
     DiskOrder {
         id: disk.id.clone(),
         namespace: pair.namespace.clone(),
@@ -76,8 +87,21 @@ fn order(state: &State, pair: &DiskPair, disk: &PairedDisk) -> DiskOrder {
         is_new: pair.is_new,
         origin: pair.origin,
         has_peer: peer.is_some(),
-        link: peer.and_then(|peer| link(state, pair, volume::node(state, &disk.node)?.id, peer.id)),
+        link: peer.and_then(|peer| link(state, pair, own?.id, peer.id)),
         release: role == DiskRole::Primary && must_release(state, pair),
+        keeps_evidence: state.has(Feature::DiskEvidence),
+        stamp: disk.stamp_number(),
+        awaits_seed: pair.awaits_seed,
+        seed: pair.seed.clone().filter(|_| role == DiskRole::Standby),
+        is_on_trial: pair.is_on_trial,
+        peer_parent: standby.map_or(0, |standby| standby.parent),
+        may_grow: role == DiskRole::Primary && may_grow(state, pair),
+        peer_capacity_bytes: standby.and_then(|standby| standby.capacity_bytes),
+        promised_bytes: if role == DiskRole::Standby { pair.primary().promised_bytes } else { 0 },
+        limit_rate: pair.limit_rate,
+        comparison: pair.comparison,
+        is_doubted: pair.is_doubted,
+        compared_ms: pair.compared_ms,
     }
 }
 
@@ -93,5 +117,6 @@ fn link(state: &State, pair: &DiskPair, own: NodeId, peer: NodeId) -> Option<Dis
         peer_address: address(peer)?,
         port: pair.port,
         secret: Some(pair.secret.clone()).filter(|secret| !secret.is_empty())?,
+        has_digests: evidence::can_compare(state, pair),
     })
 }

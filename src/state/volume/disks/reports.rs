@@ -5,14 +5,15 @@
 
 use quorate_model::volume::MAX_SIZE;
 use quorate_proto::{
-    agent::{DiskClaim, DiskStatus},
+    agent::{DiskClaim, DiskFault, DiskStatus},
     common::SyncState,
 };
 
-use super::{of_disk, orders, reinstate, settling::make_stale};
+use super::{evidence, of_disk, orders, reinstate, settling::make_stale};
 use crate::{
     State,
     apply::Transaction,
+    feature::Feature,
     pb::{DiskPair, DiskReport, NodeStorage},
     volume::{storage_of, transfers::clip},
 };
@@ -39,7 +40,9 @@ pub(in crate::volume) fn apply(tx: &mut Transaction<'_>, report: &DiskReport) {
     for status in &report.disks {
         if let Some((pair, former)) = needs_former_standby(tx.state, &report.node, status) {
             reinstate(tx, pair, &former);
-        } else if let Some(pair) = updated(tx.state, &report.node, status) {
+        } else if let Some(mut pair) = updated(tx.state, &report.node, status) {
+            evidence::announce(tx, &pair, status);
+            evidence::follow_rate(tx.state, &mut pair);
             tx.put(pair);
         }
     }
@@ -71,6 +74,12 @@ fn updated(state: &State, node: &str, status: &DiskStatus) -> Option<DiskPair> {
     let mut pair = old.clone();
     let mut disks = pair.primary.iter_mut().chain(&mut pair.standby);
     let disk = disks.find(|disk| disk.id == status.id && disk.node == node)?;
+    let keeps_evidence = state.has(Feature::DiskEvidence);
+    // It was overtaken by a later report, or comes from a machine that was resumed from an image and does not know yet.
+    let is_from_the_past = status.stamp.is_some_and(|stamp| stamp.number < disk.stamp_number());
+    if keeps_evidence && is_from_the_past && status.fault() == DiskFault::Unspecified {
+        return None;
+    }
     disk.is_mounted = status.is_mounted;
     disk.is_connected = status.is_connected;
     disk.error = clip(&status.error);
@@ -82,7 +91,12 @@ fn updated(state: &State, node: &str, status: &DiskStatus) -> Option<DiskPair> {
         if status.is_connected != old.primary().is_connected {
             pair.link_changed_ms = state.now().as_millis();
         }
+        if keeps_evidence {
+            evidence::follow_primary(state, &mut pair, status);
+        }
         follow_primary(state, &mut pair, status);
+    } else if keeps_evidence {
+        evidence::follow_standby(state, &mut pair, status);
     }
     (pair != *old).then_some(pair)
 }
@@ -92,25 +106,23 @@ fn follow_primary(state: &State, pair: &mut DiskPair, status: &DiskStatus) {
     pair.is_released = status.is_released && orders::must_release(state, pair);
     // A smaller standby could not connect.
     pair.size_bytes = pair.size_bytes.max(status.size_bytes.min(MAX_SIZE));
-    if status.wanted_bytes > pair.size_bytes {
-        let may_grow = orders::on_primary(state, pair).any(|record| record.spec().size_bytes == 0);
-        if may_grow {
-            pair.size_bytes = status.wanted_bytes.min(MAX_SIZE).max(pair.size_bytes);
-        }
+    if status.wanted_bytes > pair.size_bytes && orders::may_grow(state, pair) {
+        pair.size_bytes = status.wanted_bytes.min(MAX_SIZE).max(pair.size_bytes);
     }
     let is_usable_secret =
         status.secret.len() <= MAX_SECRET && status.secret.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if pair.standby.is_some() && pair.secret.is_empty() && is_usable_secret {
         pair.secret.clone_from(&status.secret);
+        evidence::take_seed(state, pair, status);
     }
     match status.claim() {
         DiskClaim::Alone => make_stale(state, pair),
-        DiskClaim::InSync if pair.standby.is_some() && !pair.is_in_sync() => {
+        DiskClaim::InSync if !pair.is_in_sync() && evidence::is_standby_trusted(state, pair) => {
             pair.set_state(SyncState::InSync);
             pair.synced_ms = state.now().as_millis().max(1);
             pair.percent = 100;
         }
-        DiskClaim::InSync | DiskClaim::Outdated | DiskClaim::Unspecified => {}
+        DiskClaim::InSync | DiskClaim::Outdated | DiskClaim::Unable | DiskClaim::Unspecified => {}
     }
     if !pair.is_in_sync() {
         follow_progress(pair, status.percent);
@@ -120,7 +132,8 @@ fn follow_primary(state: &State, pair: &mut DiskPair, status: &DiskStatus) {
 fn follow_progress(pair: &mut DiskPair, percent: Option<u32>) {
     pair.set_state(if percent.is_some() { SyncState::Syncing } else { SyncState::Stale });
     pair.percent = percent.unwrap_or(0).min(99);
-    if percent.is_some() {
+    let keeps_older = pair.standby.as_ref().is_some_and(|standby| standby.has_older);
+    if percent.is_some() && !keeps_older {
         pair.synced_ms = 0;
     }
 }

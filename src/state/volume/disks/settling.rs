@@ -9,7 +9,7 @@ use quorate_proto::{
     common::{CopyRole, SyncState},
 };
 
-use super::{of_volume, size_for};
+use super::{evidence, of_volume, size_for};
 use crate::{
     Resource as _, State,
     apply::Transaction,
@@ -98,8 +98,7 @@ fn swap_roles(tx: &mut Transaction<'_>, pair: &DiskPair, replaced: &[&VolumeReco
     let state = if pair.is_released { SyncState::InSync } else { SyncState::Stale };
     let unreported =
         |disk: &PairedDisk| PairedDisk { is_mounted: false, error: String::new(), ..disk.clone() };
-    tx.delete::<DiskPair>(&pair.key());
-    tx.put(DiskPair {
+    let mut swapped = DiskPair {
         primary: pair.standby.as_ref().map(unreported),
         standby: pair.primary.as_ref().map(unreported),
         role_changed_ms: role_stamp(tx.state, pair),
@@ -109,7 +108,11 @@ fn swap_roles(tx: &mut Transaction<'_>, pair: &DiskPair, replaced: &[&VolumeReco
         link_changed_ms: tx.state.now().as_millis(),
         is_released: false,
         ..pair.clone()
-    });
+    };
+    let has_failed = replaced.iter().any(|old| old.nodes.values().any(|report| report.disk_failed));
+    evidence::follow_swap(tx.state, &mut swapped, has_failed);
+    tx.delete::<DiskPair>(&pair.key());
+    tx.put(swapped);
     for old in replaced {
         let volume = copies::as_copy(tx.state, old.spec(), CopyRole::Standby, tx.state.applied().index.0);
         tx.put(VolumeRecord { volume: Some(volume), ..(*old).clone() });
@@ -154,6 +157,10 @@ pub(in crate::volume) fn unpair(tx: &mut Transaction<'_>, mut pair: DiskPair) ->
     pair.role_changed_ms = role_stamp(tx.state, &pair);
     pair.port = 0;
     pair.secret.clear();
+    pair.awaits_seed = false;
+    pair.seed = None;
+    pair.is_on_trial = false;
+    pair.is_doubted = false;
     tx.put(DiskPair {
         primary: Some(PairedDisk { is_connected: false, ..standby }),
         is_new: false,
@@ -178,6 +185,9 @@ fn follow_volumes(tx: &mut Transaction<'_>, mut pair: DiskPair, contents: &Conte
         } else {
             copies::keep(tx, copy.clone());
         }
+    }
+    for record in on_primary.iter().filter(|record| is_volume(record)) {
+        update(tx, VolumeRecord { disk_fault: pair.primary().fault, ..record.clone() });
     }
     if let Some(standby) = &pair.standby {
         follow_copies(tx, &pair, standby, on_primary, contents.on(standby));
@@ -273,6 +283,7 @@ pub(crate) fn distrust_all(state: &mut State, session: u64) {
         pair.session = pair.session.max(session);
         // A disk that has been mounted since must not be made anew.
         pair.is_new = false;
+        evidence::distrust(&mut pair);
         for copy in pair.standby.iter().flat_map(|disk| Contents::of(&old, &pair.namespace).on(disk).to_vec())
         {
             state.put_unwatched(with_state(copy, &pair));

@@ -29,7 +29,10 @@ pub(super) fn of<'a>(
     let why = match cause {
         PromotionCause::NodeDown => format!("automatically, because node {home} is down"),
         PromotionCause::DataLost => format!("automatically, because data has vanished on node {home}"),
-        PromotionCause::DiskFailed => format!("automatically, because its disk on node {home} has failed"),
+        PromotionCause::DiskFailed => {
+            let fault = group.volumes.iter().map(|record| record.disk_fault()).max().unwrap_or_default();
+            format!("automatically, because its disk on node {home} {}", fault.phrase())
+        }
         PromotionCause::EngineLost => format!("automatically, because Docker is down on node {home}"),
         PromotionCause::Emptied => {
             "automatically, because a task failed after its data was emptied".to_owned()

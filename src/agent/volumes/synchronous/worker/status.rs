@@ -1,12 +1,10 @@
 //! What a worker says about its disk, to the node's volumes and to the leader.
 
-use quorate_model::disk::{Data, DiskOrder, DiskRole, Found, Link, Step, may_pair};
+use quorate_model::disk::{Data, DiskFault, DiskOrder, DiskRole, Found, Link, Step, SyncState};
 use quorate_wire::agent::DiskStatus;
 
-use super::{Attempt, FAILED, Look, PATIENCE, REPEAT_PAUSE, Wish, Worker};
-use crate::volumes::headroom;
+use super::{Attempt, Chore, FAILED, Look, PATIENCE, Proposal, REPEAT_PAUSE, Wish, Worker};
 use crate::volumes::synchronous::Condition;
-use crate::volumes::synchronous::upkeep::wanted_size;
 
 /// Each change of the progress is an entry in the log.
 const PERCENT_STEP: u64 = 5;
@@ -23,9 +21,10 @@ impl Worker<'_> {
         let order = wish.order.as_ref();
         let role = order.map(DiskOrder::role).unwrap_or_default();
         let device = look.device();
-        let is_mounted = device.is_some_and(|device| device.is_mounted);
-        let is_wanted =
-            order.is_none_or(|order| role == DiskRole::Primary && !order.release && !self.is_disputed(order));
+        let is_mounted = look.is_mounted();
+        let is_wanted = order.is_none_or(|order| {
+            role == DiskRole::Primary && !order.release && !order.is_on_trial && !self.is_disputed(order)
+        });
         let is_usable =
             device.is_some_and(|device| !device.is_suspended) && matches!(step, None | Some(Step::Connect));
         let is_connected = device.is_some_and(|device| matches!(device.link, Link::Connected(_)));
@@ -45,7 +44,8 @@ impl Worker<'_> {
             has_failed: self.failed_at.is_some(),
             is_lost,
             is_being_deleted: wish.is_deleted,
-            is_mounted,
+            is_attached: device.is_some(),
+            promised_bytes: self.space.promised_bytes,
             source: peer.filter(|_| is_receiving),
             status,
         }
@@ -67,6 +67,7 @@ impl Worker<'_> {
                 self.files.directory().display()
             ),
             _ if self.failed_at.is_some() => FAILED.to_owned(),
+            _ if let Some(text) = self.fault_text(order) => text,
             _ if is_incomplete => INCOMPLETE.to_owned(),
             Some(Attempt { error: Some(error), .. }) => error.clone(),
             Some(Attempt { step: Step::Connect, .. }) => REFUSED.to_owned(),
@@ -75,18 +76,60 @@ impl Worker<'_> {
         }
     }
 
+    /// What to do about the fault. A damaged standby needs nobody, and an error would have it replaced.
+    fn fault_text(&self, order: &DiskOrder) -> Option<String> {
+        let (fault, detail) = self.knowledge.last_fault()?;
+        let directory = self.files.directory().display();
+        match (order.role(), fault) {
+            (_, DiskFault::Unusable) => Some(detail.to_owned()),
+            (DiskRole::Primary, DiskFault::FileSystem) => Some("it is being repaired".to_owned()),
+            (DiskRole::Primary, _) => Some(format!(
+                "a file in {directory} {}: put the right one back, promote a copy, or restore a backup",
+                fault.phrase()
+            )),
+            _ => None,
+        }
+    }
+
+    /// The secret and the seed for a new standby, once both are ready.
+    fn proposal(&mut self, order: &DiskOrder, may_pair: bool) -> Option<&Proposal> {
+        self.proposal.take_if(|proposal| !may_pair || proposal.session != order.session);
+        if may_pair && self.proposal.is_none() {
+            // One that is under way may be from before the last connection.
+            self.chore.take_if(|(chore, _)| *chore == Chore::Survey);
+            self.proposal = Some(Proposal { session: order.session, secret: random_secret(), seed: None });
+        }
+        self.proposal.as_ref().filter(|proposal| proposal.seed.is_some() || !order.awaits_seed)
+    }
+
+    fn percent(&self, order: &DiskOrder, look: Look) -> Option<u32> {
+        let share = |unsent: u64| 100 - unsent.saturating_mul(100) / self.lacked_bytes.max(1);
+        let is_connected = look.device().is_some_and(|device| matches!(device.link, Link::Connected(_)));
+        let compared =
+            self.comparisons.percent().filter(|_| is_connected && order.state() != SyncState::InSync);
+        let percent = look.status?.unsent_bytes.map(share).or(compared)?;
+        Some((percent / PERCENT_STEP * PERCENT_STEP) as u32)
+    }
+
     fn status(&mut self, order: &DiskOrder, wish: &Wish, look: Look, error: String) -> DiskStatus {
         let device = look.device();
         let is_followed = !self.is_disputed(order);
         let claim =
             self.memory.as_mut().filter(|_| is_followed).map(|memory| memory.claim(order, look.found));
-        let is_mounted = device.is_some_and(|device| device.is_mounted);
-        if claim.is_none() || !may_pair(order, look.found) {
-            self.secret.clear();
-        } else if self.secret.is_empty() {
-            self.secret = random_secret();
-        }
-        let share = |unsent: u64| 100 - unsent.saturating_mul(100) / self.lacked_bytes.max(1);
+        // A mount counts once it has turned out to need no repair.
+        let is_being_mounted = matches!(self.chore, Some((Chore::Step(Step::Mount), _)));
+        let is_mounted = look.is_mounted() && !is_being_mounted;
+        let memory = self.memory.filter(|_| is_followed);
+        let may_pair = memory.is_some_and(|memory| memory.may_pair(order, look.found)) && !is_being_mounted;
+        let (secret, seed) = self
+            .proposal(order, may_pair)
+            .map(|one| (one.secret.clone(), one.seed.clone()))
+            .unwrap_or_default();
+        let is_standby = order.role() == DiskRole::Standby;
+        // The cluster takes a primary with a fault for one that cannot serve.
+        let serves_anyway = is_mounted && !memory.is_some_and(|memory| memory.stands_down(order, look.found));
+        let fault = self.knowledge.last_fault().filter(|_| is_standby || !serves_anyway);
+        let is_preparing = device.is_none() || matches!(self.chore, Some((Chore::Prepare, _)));
         DiskStatus {
             id: self.id.clone(),
             namespace: order.namespace.clone(),
@@ -95,21 +138,22 @@ impl Worker<'_> {
             is_mounted,
             is_connected: device
                 .is_some_and(|device| device.is_link_ordered && matches!(device.link, Link::Connected(_))),
-            is_released: order.release && device.is_some_and(|device| !device.is_primary),
-            percent: look.unsent_bytes.map(|unsent| (share(unsent) / PERCENT_STEP * PERCENT_STEP) as u32),
+            is_released: order.release && device.is_none_or(|device| !device.is_primary) && !self.has_aborted,
+            percent: self.percent(order, look),
             error,
-            wanted_bytes: self.wanted_bytes(wish).filter(|_| is_mounted).unwrap_or(0),
-            secret: self.secret.clone(),
-            size_bytes: if is_mounted { self.file_system_bytes } else { 0 },
+            wanted_bytes: device.and_then(|device| self.wanted_bytes(order, wish, device)).unwrap_or(0),
+            secret,
+            size_bytes: if is_mounted { self.space.file_system_bytes } else { 0 },
+            fault: fault.map(|(fault, _)| fault).unwrap_or_default().into(),
+            stamp: self.knowledge.stamp(),
+            seed,
+            parent: if is_standby { self.knowledge.parent() } else { 0 },
+            capacity_bytes: self.space.reported_capacity(order),
+            promised_bytes: if is_mounted { self.space.promised_bytes } else { 0 },
+            has_older: is_standby && self.files.has_older(),
+            is_preparing: is_standby && is_preparing,
+            comparison: self.comparisons.result(order),
         }
-    }
-
-    /// ext4 has these numbers in memory, so reading them does not wait.
-    fn wanted_bytes(&self, wish: &Wish) -> Option<u64> {
-        let size_bytes =
-            Some(self.file_system_bytes).filter(|bytes| *bytes > 0 && !self.is_changing_mount())?;
-        let (free_bytes, _) = headroom::space(&self.files.mount_point()).ok()?;
-        wanted_size(size_bytes, free_bytes, wish.reserved_bytes)
     }
 }
 

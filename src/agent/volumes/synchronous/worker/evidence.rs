@@ -27,6 +27,10 @@ const HANDOVER_PAUSE: Duration = Duration::from_secs(20);
 /// The same without such a standby.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
+/// How long tasks keep a file system that an error has made read-only. They can do it no harm, and can fail their requests
+/// and log the cause before they are killed.
+const READ_ONLY_GRACE: Duration = Duration::from_secs(8);
+
 /// The open files of an attached disk. Work that is still waiting for them when it is detached finds `None`.
 #[derive(Debug, Clone)]
 pub(super) struct SharedImages(Arc<Mutex<Option<Images>>>);
@@ -103,6 +107,7 @@ pub(super) struct Knowledge {
     was_written: bool,
     stamp: Option<DiskStamp>,
     attached_as: u64,
+    read_only_since: Option<Mono>,
     header: Header,
     trouble: Option<Trouble>,
 }
@@ -142,13 +147,13 @@ impl Knowledge {
     /// Whether no stamp and no new attempt is waiting for its time.
     pub(super) fn is_settled(&self, look: Look) -> bool {
         let is_written = self.stamped.zip(look.status).is_some_and(|((_, kib), now)| kib != now.written_kib);
-        self.trouble.is_none() && !is_written
+        self.trouble.is_none() && self.read_only_since.is_none() && !is_written
     }
 
     /// For a disk that the kernel no longer has.
     pub(super) fn let_go(&mut self) {
         (self.held, self.inspection, self.inspected, self.stamped) = (None, None, None, None);
-        self.was_written = false;
+        (self.was_written, self.read_only_since) = (false, None);
     }
 
     /// For files that have just been made.
@@ -204,7 +209,9 @@ impl Worker<'_> {
     pub(super) fn find_fault(&mut self, fault: DiskFault, detail: String) {
         let known = self.knowledge.fault();
         // A write by another program goes with most other faults, and says the least.
-        if known != DiskFault::Unspecified && (known != DiskFault::Altered || !fault.is_damage()) {
+        let says_more =
+            fault.is_damage() && (!known.is_damage() || known == DiskFault::Altered) && fault != known;
+        if known != DiskFault::Unspecified && !says_more {
             return;
         }
         if self.knowledge.last_fault().is_none_or(|(last, _)| last != fault) {
@@ -233,7 +240,10 @@ impl Worker<'_> {
             self.find_fault(DiskFault::LostWrites, String::new());
         }
         let has_error = || self.attachment.as_ref().is_some_and(|disk| disk.has_file_system_error());
-        if device.is_mounted && !self.is_changing_mount() && has_error() {
+        let is_read_only = device.is_mounted && !self.is_changing_mount() && has_error();
+        let now = self.now();
+        self.knowledge.read_only_since = is_read_only.then(|| self.knowledge.read_only_since.unwrap_or(now));
+        if self.knowledge.read_only_since.is_some_and(|since| now.since(since) >= READ_ONLY_GRACE) {
             self.find_fault(DiskFault::FileSystem, String::new());
         }
         if self.knowledge.inspection.is_none() {

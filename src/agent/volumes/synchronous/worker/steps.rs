@@ -58,14 +58,18 @@ impl Worker<'_> {
     /// A disk that is about to catch up is prepared for that first, and connects when the step comes again.
     async fn connect(&mut self, order: &DiskOrder, device: Device) -> Result<(), Failure> {
         let is_standby = order.role() == DiskRole::Standby;
-        let is_behind = device.data != Data::UpToDate || (is_standby && order.state() != SyncState::InSync);
+        let endpoints = order.link.as_ref().and_then(Endpoints::of);
+        let endpoints = endpoints.ok_or_else(|| "the order has no valid addresses".to_owned())?;
+        // Its handler may have ended the last attempt: a primary that has crashed sends blocks even to a standby in sync.
+        let has_tried =
+            self.attachment.as_ref().is_some_and(|disk| disk.endpoints.as_ref() == Some(&endpoints));
+        let is_behind = device.data != Data::UpToDate
+            || (is_standby && (has_tried || order.state() != SyncState::InSync));
         if is_behind && !self.files.may_catch_up() {
             let is_worth_keeping = device.data != Data::Inconsistent;
             self.begin(Chore::Prepare, self.files.clone().prepare_catch_up(is_worth_keeping));
             return Ok(());
         }
-        let endpoints = order.link.as_ref().and_then(Endpoints::of);
-        let endpoints = endpoints.ok_or_else(|| "the order has no valid addresses".to_owned())?;
         self.follow_rate(order).await?;
         let Some(disk) = &mut self.attachment else { return Ok(()) };
         disk.connect(endpoints, is_standby).await

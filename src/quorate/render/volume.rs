@@ -70,7 +70,11 @@ pub(crate) fn details(volume: &Volume, now: Timestamp) -> String {
     let rows = [
         (
             "size",
-            if volume.size_bytes == 0 { "unlimited".to_owned() } else { quantity::memory(volume.size_bytes) },
+            match volume.size_bytes {
+                0 if volume.synchronous => "as much as both its nodes have free".to_owned(),
+                0 => "unlimited".to_owned(),
+                bytes => quantity::memory(bytes),
+            },
         ),
         ("class", class(volume)),
         ("node", node(volume)),

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use quorate_base::durable;
 
 use super::files::{DATA, Files, blocking, unless_absent};
-use super::tools::{Failure, run_patiently};
+use super::tools::{Failure, run_while_wanted};
 use crate::volumes::headroom;
 
 /// Exists while the data file may have blocks from a catch-up that are not flushed. DRBD ticks those off without a flush, so
@@ -84,6 +84,11 @@ impl Files {
         self.path(PERMIT).exists()
     }
 
+    /// Whether [`Self::end_catch_up`] has anything to delete.
+    pub(super) fn is_prepared(&self) -> bool {
+        [PERMIT, OLDER, NEW_OLDER].iter().any(|name| self.path(name).exists())
+    }
+
     pub(super) fn has_older(&self) -> bool {
         self.path(OLDER).exists()
     }
@@ -106,12 +111,14 @@ impl Files {
 
     async fn copy_to_older(&self) -> Result<(), Failure> {
         let (data, new, older) = (self.data(), self.path(NEW_OLDER), self.path(OLDER));
-        let copy = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        if run_patiently("cp --reflink=always", &[&data, &new]).await.is_err() {
+        // An attempt that was given up may still be writing the old file.
+        unless_absent(fs::remove_file(&new))?;
+        let copy = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
+        if run_while_wanted("cp --reflink=always", &[&data, &new]).await.is_err() {
             if !self.has_room_for_older(self.allocated_bytes())? {
                 return Err("the file system has neither reflinks nor room for a copy".to_owned().into());
             }
-            run_patiently("cp --sparse=always", &[&data, &new]).await?;
+            run_while_wanted("cp --sparse=always", &[&data, &new]).await?;
         }
         blocking(move || {
             copy.sync_all()?;
@@ -125,9 +132,9 @@ impl Files {
         headroom::fits(self.directory(), bytes.saturating_add(bytes / 4).saturating_add(SPARE_BYTES))
     }
 
-    /// Keeps the data file of a whole disk that is built anew, if there is room for the `new_bytes` of that too. Blocks.
+    /// Keeps the data file of a disk that is built anew, if there is room for the `new_bytes` of that too. Blocks.
     pub(super) fn move_to_older(&self, new_bytes: u64) -> io::Result<()> {
-        if self.has_older() || self.has_unflushed_catch_up() || !self.has_room_for_older(new_bytes)? {
+        if self.has_older() || !self.has_room_for_older(new_bytes)? {
             return Ok(());
         }
         unless_absent(fs::rename(self.data(), self.path(OLDER)))
@@ -143,7 +150,9 @@ impl Files {
     /// Deletes the earlier state of a disk that has proved itself. The next catch-up needs a new one.
     pub(super) async fn end_catch_up(self) -> Result<(), Failure> {
         blocking(move || {
-            [PERMIT, OLDER].iter().try_for_each(|name| unless_absent(fs::remove_file(self.path(name))))?;
+            [PERMIT, OLDER, NEW_OLDER]
+                .iter()
+                .try_for_each(|name| unless_absent(fs::remove_file(self.path(name))))?;
             durable::sync_directory(self.directory())
         })
         .await

@@ -9,7 +9,7 @@ use quorate_model::disk::{Data, Device, Link, Promotion, Step, take_down};
 use super::config::{self, Attachment, Endpoints, Guard};
 use super::extents::MIB;
 use super::files::Files;
-use super::tools::{Failure, load_modules, run, run_patiently};
+use super::tools::{Failure, run, run_patiently};
 use super::{firewall, kernel, metadata, users};
 
 /// Far above the numbers that people and other tools choose.
@@ -68,7 +68,6 @@ pub(super) async fn attach(
     lacks_blocks: bool,
 ) -> Result<Attachment, Failure> {
     let name = config::resource_name(id);
-    load_modules().await?;
     config::include()?;
     let _absent = setup(&format!("down {name}")).await;
     metadata::apply_activity_log(&files.metadata()).await?;
@@ -233,8 +232,13 @@ impl Attachment {
     }
 
     /// Whether the mounted file system has an error on record.
-    pub(super) fn has_file_system_error(&self) -> bool {
+    fn has_file_system_error(&self) -> bool {
         kernel::file_system_counter(self.minor, "errors_count").is_some_and(|count| count > 0)
+    }
+
+    /// Whether an error has made it read-only. One from an earlier mount is repaired at the next.
+    pub(super) fn has_turned_read_only(&self) -> bool {
+        self.has_file_system_error() && kernel::is_read_only(self.minor)
     }
 
     /// Repairs what needs no decision. Waits while the writes are suspended.
@@ -252,7 +256,10 @@ impl Attachment {
         if let Err(failure) = run_patiently("e2fsck -f -p", &[&device]).await
             && failure.code.is_none_or(|code| code >= UNREPAIRED)
         {
-            let remedy = format!("repair {} with e2fsck, or restore a backup", files.data().display());
+            let remedy = format!(
+                "restore a backup, or get the files from a copy of {} after e2fsck -fy on that copy",
+                files.data().display()
+            );
             return Err(format!("{}; {remedy}", failure.message).into());
         }
         run_patiently(MOUNT, &[&device, &mount_point]).await.map(drop)

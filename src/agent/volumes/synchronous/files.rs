@@ -120,7 +120,8 @@ impl Files {
         let free_bytes = blocking(move || {
             private_dir(&files.mount_point())?;
             unless_absent(fs::remove_file(files.metadata()))?;
-            if fault == DiskFault::RolledBack {
+            // Such data is still better than none, should the primary be lost meanwhile.
+            if matches!(fault, DiskFault::RolledBack | DiskFault::Altered | DiskFault::LostWrites) {
                 files.move_to_older(needed_bytes)?;
             }
             unless_absent(fs::remove_file(files.data()))?;

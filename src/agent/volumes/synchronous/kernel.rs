@@ -70,6 +70,12 @@ pub(super) fn file_system_counter(minor: u32, name: &str) -> Option<u64> {
     number(&format!("/sys/fs/ext4/drbd{minor}/{name}"))
 }
 
+/// Whether the file system on a device refuses writes. After an error, kernels from 6.15 on say so by an option of its own.
+pub(super) fn is_read_only(minor: u32) -> bool {
+    let options = fs::read_to_string(format!("/proc/fs/ext4/drbd{minor}/options")).unwrap_or_default();
+    options.lines().any(|option| matches!(option, "ro" | "emergency_ro" | "shutdown"))
+}
+
 /// Withholds this many blocks of the file system on a device from all writers, including root.
 pub(super) fn withhold_blocks(minor: u32, blocks: u64) -> io::Result<()> {
     fs::write(format!("/sys/fs/ext4/drbd{minor}/reserved_clusters"), blocks.to_string())

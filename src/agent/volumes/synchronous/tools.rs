@@ -37,16 +37,31 @@ impl From<String> for Failure {
 
 /// Runs `command`, whose words have no spaces, with further arguments and an input. Returns its output.
 pub(super) async fn run_with(command: &str, arguments: &[&OsStr], input: &str) -> Result<String, Failure> {
-    let mut words = command.split_whitespace();
-    let tool = words.next().unwrap_or_default();
-    let program = find(tool).ok_or_else(|| format!("{tool} is not installed"))?;
-    let mut child = Command::new(program)
-        .args(words)
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()?;
+    output_of(prepare(command, arguments)?, command, input).await
+}
+
+/// Runs a command on paths, and kills it if the result is no longer awaited.
+pub(super) async fn run_while_wanted(command: &str, paths: &[&Path]) -> Result<String, Failure> {
+    let mut program = prepare(command, paths)?;
+    program.kill_on_drop(true);
+    output_of(program, command, "").await
+}
+
+fn tool_of(command: &str) -> &str {
+    command.split(' ').next().unwrap_or_default()
+}
+
+fn prepare(command: &str, arguments: &[impl AsRef<OsStr>]) -> Result<Command, Failure> {
+    let tool = tool_of(command);
+    let mut program = Command::new(find(tool).ok_or_else(|| format!("{tool} is not installed"))?);
+    program.args(command.split_whitespace().skip(1)).args(arguments);
+    program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    Ok(program)
+}
+
+async fn output_of(mut program: Command, command: &str, input: &str) -> Result<String, Failure> {
+    let tool = tool_of(command);
+    let mut child = program.spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
         // A program that does not read it says why.
         let _unread = stdin.write_all(input.as_bytes()).await;
@@ -62,12 +77,12 @@ pub(super) async fn run_with(command: &str, arguments: &[&OsStr], input: &str) -
 
 /// Runs a command on paths, for as long as it takes.
 pub(super) async fn run_patiently(command: &str, paths: &[&Path]) -> Result<String, Failure> {
-    run_with(command, &Vec::from_iter(paths.iter().map(|path| path.as_os_str())), "").await
+    output_of(prepare(command, paths)?, command, "").await
 }
 
 /// The same with a time limit, after which the program is left to itself.
 pub(in crate::volumes) async fn run(command: &str, paths: &[&Path]) -> Result<String, Failure> {
-    let tool = command.split(' ').next().unwrap_or_default();
+    let tool = tool_of(command);
     let result = tokio::time::timeout(TIMEOUT, run_patiently(command, paths)).await;
     result.unwrap_or_else(|_| Err(format!("{tool} does not respond").into()))
 }

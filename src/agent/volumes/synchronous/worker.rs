@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use quorate_base::Mono;
-use quorate_model::disk::{Data, Device, DiskOrder, DiskRole, Found, Link, Memory, Step, take_down};
+use quorate_model::disk::{
+    Data, Device, DiskFault, DiskOrder, DiskRole, Found, Link, Memory, Step, take_down,
+};
 use quorate_wire::agent::DiskSeed;
 
 use self::comparison::Comparisons;
@@ -165,6 +167,8 @@ impl<'a> Worker<'a> {
                 self.measure_space(order, look);
             }
             let step = self.decide(&wish, look);
+            // The copy before a catch-up can take long, and nothing but the connection may wait for it.
+            self.chore.take_if(|(chore, _)| *chore == Chore::Prepare && step != Some(Step::Connect));
             let condition = self.condition(&wish, look, step);
             self.disks.announce(&self.id, condition);
             match step {
@@ -257,7 +261,10 @@ impl<'a> Worker<'a> {
             _ => ends_suspension,
         });
         let is_repeated = self.attempt.as_ref().filter(|last| last.step == step);
-        let is_too_soon = is_repeated.is_some_and(|last| self.now().since(last.last_at) < REPEAT_PAUSE);
+        // Each attempt stamps the files, which is an entry in the log.
+        let is_hopeless = step == Step::Attach && self.knowledge.fault() == DiskFault::Unusable;
+        let pause = if is_hopeless { LONG_PAUSE } else { REPEAT_PAUSE };
+        let is_too_soon = is_repeated.is_some_and(|last| self.now().since(last.last_at) < pause);
         let has_recovered = |failed_at: Mono| {
             self.now().since(failed_at) >= LONG_PAUSE && headroom::check(self.files.directory()).is_ok()
         };

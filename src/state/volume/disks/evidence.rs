@@ -108,6 +108,14 @@ fn fail_trial(state: &State, pair: &mut DiskPair) {
 }
 
 pub(super) fn follow_standby(state: &State, pair: &mut DiskPair, status: &DiskStatus) {
+    record_standby(state, pair, status);
+    // A primary that is down cannot say that its trial has failed.
+    if !volume::is_ready(state, &pair.primary().node) {
+        fail_trial(state, pair);
+    }
+}
+
+fn record_standby(state: &State, pair: &mut DiskPair, status: &DiskStatus) {
     let built_from = status.stamp.map(|stamp| stamp.seed);
     if pair.seed.take_if(|seed| Some(seed.id) == built_from).is_some() {
         // A late report about its former files must not count against the new ones.
@@ -150,6 +158,13 @@ fn renew(pair: &mut DiskPair) {
     pair.secret.clear();
     pair.awaits_seed = true;
     pair.seed = None;
+}
+
+/// Whether a primary may have the standby overwritten. One that is outdated may not if that holds the only later writes,
+/// however damaged.
+pub(super) fn may_seed(pair: &DiskPair, status: &DiskStatus) -> bool {
+    let is_damaged = pair.standby.as_ref().is_some_and(|standby| standby.fault().is_damage());
+    !(is_damaged && status.claim() == DiskClaim::Outdated)
 }
 
 /// Records the seed that has come with the pair's new secret.

@@ -75,6 +75,8 @@ fn order(state: &State, pair: &DiskPair, disk: &PairedDisk) -> DiskOrder {
     let is_isolated = role == DiskRole::Standby && (pair.is_on_trial || pair.seed.is_some());
     let own = volume::node(state, &disk.node).filter(|_| !is_isolated);
     let standby = pair.standby.as_ref().filter(|_| role == DiskRole::Primary);
+    let is_working =
+        |standby: &&PairedDisk| standby.error.is_empty() && volume::is_ready(state, &standby.node);
     DiskOrder {
         id: disk.id.clone(),
         namespace: pair.namespace.clone(),
@@ -96,7 +98,7 @@ fn order(state: &State, pair: &DiskPair, disk: &PairedDisk) -> DiskOrder {
         is_on_trial: pair.is_on_trial,
         peer_parent: standby.map_or(0, |standby| standby.parent),
         may_grow: role == DiskRole::Primary && may_grow(state, pair),
-        peer_capacity_bytes: standby.and_then(|standby| standby.capacity_bytes),
+        peer_capacity_bytes: standby.filter(is_working).and_then(|standby| standby.capacity_bytes),
         promised_bytes: if role == DiskRole::Standby { pair.primary().promised_bytes } else { 0 },
         limit_rate: pair.limit_rate,
         comparison: pair.comparison,

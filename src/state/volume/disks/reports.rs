@@ -111,7 +111,11 @@ fn follow_primary(state: &State, pair: &mut DiskPair, status: &DiskStatus) {
     }
     let is_usable_secret =
         status.secret.len() <= MAX_SECRET && status.secret.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if pair.standby.is_some() && pair.secret.is_empty() && is_usable_secret {
+    if pair.standby.is_some()
+        && pair.secret.is_empty()
+        && is_usable_secret
+        && evidence::may_seed(pair, status)
+    {
         pair.secret.clone_from(&status.secret);
         evidence::take_seed(state, pair, status);
     }

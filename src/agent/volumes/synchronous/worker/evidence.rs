@@ -176,6 +176,11 @@ fn inspect(images: &mut Images, order: &DiskOrder, next: Option<Next>) -> io::Re
     Ok(Findings::of(images, fault))
 }
 
+/// Whether the other disk has every acknowledged write, as for a standby and for a primary on trial.
+pub(super) fn is_replaceable(order: &DiskOrder) -> bool {
+    order.role() == DiskRole::Standby || order.is_on_trial
+}
+
 /// Makes the next stamp.
 type Next = fn(Stamp, &DiskOrder) -> Stamp;
 
@@ -227,7 +232,11 @@ impl Worker<'_> {
         let is_expected = order.stamp > 0 && !order.is_new && order.role() != DiskRole::Parked;
         // A standby's files are missing for a moment while it is built.
         if look.found == Found::Nothing && is_expected && order.seed.is_none() {
-            self.find_fault(DiskFault::Removed, String::new());
+            match self.parent.check() {
+                Ok(()) => self.find_fault(DiskFault::Removed, String::new()),
+                // They return with their file system.
+                Err(absent) => self.find_fault(DiskFault::Unusable, absent),
+            }
         }
         if let Some(error) = self.unusable(order) {
             self.attempt = None;
@@ -236,10 +245,11 @@ impl Worker<'_> {
         // A disk that has failed has its own steps, and the kernel closes its files then.
         let working = look.device().zip(look.status).filter(|(device, _)| device.data != Data::Failed);
         let Some((device, status)) = working else { return };
-        if status.has_lost_writes {
+        // Only a receiver loses writes this way. Once tasks have built on what is left, no other disk is better.
+        if status.has_lost_writes && (!device.is_primary || order.is_on_trial) {
             self.find_fault(DiskFault::LostWrites, String::new());
         }
-        let has_error = || self.attachment.as_ref().is_some_and(|disk| disk.has_file_system_error());
+        let has_error = || self.attachment.as_ref().is_some_and(|disk| disk.has_turned_read_only());
         let is_read_only = device.is_mounted && !self.is_changing_mount() && has_error();
         let now = self.now();
         self.knowledge.read_only_since = is_read_only.then(|| self.knowledge.read_only_since.unwrap_or(now));
@@ -272,7 +282,7 @@ impl Worker<'_> {
         let is_primary = order.role() == DiskRole::Primary;
         let has_good_standby = order.state() == SyncState::InSync || order.is_on_trial;
         let pause = match trouble.fault {
-            _ if is_primary && has_good_standby => HANDOVER_PAUSE,
+            _ if is_primary && has_good_standby && order.keeps_evidence => HANDOVER_PAUSE,
             DiskFault::FileSystem | DiskFault::Altered => RETRY_PAUSE,
             _ => LONG_PAUSE,
         };
@@ -387,14 +397,19 @@ impl Worker<'_> {
     }
 
     /// For files that the kernel has just given back. They are sealed if nothing has gone wrong.
-    pub(super) async fn close_files(&mut self, device: Device, is_standby: bool) -> Result<(), Failure> {
+    pub(super) async fn close_files(
+        &mut self,
+        device: Device,
+        order: Option<&DiskOrder>,
+    ) -> Result<(), Failure> {
         let (images, fault, files) = (self.knowledge.images(), self.knowledge.fault(), self.files.clone());
         let is_clean = device.data != Data::Failed
             && fault == DiskFault::Unspecified
             && !self.knowledge.must_doubt
             && !self.knowledge.was_written;
         // Nothing else would show these to the next agent.
-        let lacks_blocks = fault == DiskFault::LostWrites || (fault == DiskFault::Altered && is_standby);
+        let lacks_blocks =
+            matches!(fault, DiskFault::LostWrites | DiskFault::Altered) && order.is_some_and(is_replaceable);
         self.knowledge.let_go();
         blocking(move || {
             if lacks_blocks {

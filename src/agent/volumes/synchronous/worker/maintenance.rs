@@ -83,7 +83,7 @@ impl Worker<'_> {
         let is_growing = self.is_growing(order, device);
         if awaits_seed {
             self.begin_survey();
-        } else if has_proved_itself && (self.files.may_catch_up() || self.files.has_older()) {
+        } else if has_proved_itself && self.files.is_prepared() {
             self.begin(Chore::Tidy, self.files.clone().end_catch_up());
         } else if is_growing && !status.is_comparing && self.is_due(REPEAT_PAUSE) {
             self.grow(order, disk, device).await?;

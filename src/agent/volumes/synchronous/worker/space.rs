@@ -84,8 +84,8 @@ impl Worker<'_> {
     pub(super) fn wanted_bytes(&self, order: &DiskOrder, wish: &Wish, device: Device) -> Option<u64> {
         let usage =
             self.space.usage.filter(|usage| usage.size_bytes > 0 && !self.is_growing(order, device))?;
-        // The standby of an earlier release says nothing of its room.
-        let is_known = !order.has_peer || order.peer_capacity_bytes.is_some();
+        // An earlier release says nothing of its room, and copies all of a disk.
+        let is_known = order.keeps_evidence && (!order.has_peer || order.peer_capacity_bytes.is_some());
         let is_free = is_known && (device.is_replicating() || !order.has_peer);
         usage.wanted_size(self.space.capacity_bytes?, wish.reserved_bytes, is_free)
     }

@@ -2,11 +2,12 @@
 
 use quorate_model::disk::{Data, Device, DiskFault, DiskOrder, DiskRole, Step, SyncState};
 
+use super::evidence::is_replaceable;
 use super::space::Space;
 use super::{Chore, Look, Worker};
 use crate::volumes::synchronous::config::Endpoints;
 use crate::volumes::synchronous::device;
-use crate::volumes::synchronous::tools::Failure;
+use crate::volumes::synchronous::tools::{Failure, load_modules};
 
 impl Worker<'_> {
     pub(super) async fn execute(
@@ -43,8 +44,7 @@ impl Worker<'_> {
             }
             Step::Detach => {
                 disk.detach(device).await?;
-                self.close_files(device, order.is_some_and(|order| order.role() == DiskRole::Standby))
-                    .await?;
+                self.close_files(device, order).await?;
             }
             Step::Outdate => {
                 disk.outdate(device).await?;
@@ -93,11 +93,13 @@ impl Worker<'_> {
     }
 
     async fn attach(&mut self, order: &DiskOrder) -> Result<(), Failure> {
+        load_modules().await?;
         let opened = self.open_files(order).await?;
-        // The former primary can take over from a disk on trial, and a standby is built anew. Both are faster than a full copy.
-        let is_replaceable = order.role() == DiskRole::Standby || order.is_on_trial;
+        // Replacing it is faster than a full copy.
         let fault = match opened.fault {
-            DiskFault::Unspecified if opened.lacks_blocks && is_replaceable && order.keeps_evidence => {
+            DiskFault::Unspecified
+                if opened.lacks_blocks && is_replaceable(order) && order.keeps_evidence =>
+            {
                 DiskFault::Interrupted
             }
             fault => fault,

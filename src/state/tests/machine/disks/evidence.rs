@@ -104,6 +104,40 @@ fn a_failed_trial_goes_back_and_has_its_disk_built_anew() {
 }
 
 #[test]
+fn a_trial_fails_when_its_node_goes_down() {
+    let mut lab = in_sync();
+    report_primary(&mut lab, DiskStatus { claim: DiskClaim::Alone.into(), ..Default::default() });
+    report_standby(&mut lab, DiskStatus::default());
+    assert_eq!((pair(&lab).is_on_trial, pair(&lab).state()), (true, SyncState::Stale));
+    lose_n1(&mut lab);
+    report_standby(&mut lab, DiskStatus::default());
+    act(&mut lab, promotion(true));
+    assert_eq!(pair(&lab).primary().node, "n2");
+}
+
+#[test]
+fn an_outdated_primary_does_not_overwrite_a_damaged_standby() {
+    let mut lab = in_sync();
+    report_standby(&mut lab, faulty(DiskFault::Altered));
+    let proposal =
+        DiskStatus { secret: "5eed".into(), seed: Some(DiskSeed::default()), ..Default::default() };
+    report_primary(&mut lab, DiskStatus { claim: DiskClaim::Outdated.into(), ..proposal });
+    assert_eq!(order(&lab, "n2").seed, None);
+}
+
+#[test]
+fn only_a_working_standby_limits_the_room() {
+    let mut lab = in_sync();
+    for (error, expected) in [("", Some(5)), ("its disk has failed", None)] {
+        report_standby(
+            &mut lab,
+            DiskStatus { capacity_bytes: Some(5), error: error.into(), ..Default::default() },
+        );
+        assert_eq!(order(&lab, "n1").peer_capacity_bytes, expected);
+    }
+}
+
+#[test]
 fn a_trial_ends_with_the_mount_and_cannot_fail_afterwards() {
     let mut lab = on_trial(DiskFault::FileSystem);
     report_primary(&mut lab, DiskStatus { is_mounted: true, ..Default::default() });

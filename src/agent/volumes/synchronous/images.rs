@@ -265,6 +265,22 @@ mod tests {
     }
 
     #[test]
+    fn files_without_stamps_get_one_behind_their_data_and_are_compared() {
+        let mut disk = Disk::new();
+        disk.order.stamp = 0;
+        let contents = vec![7; 8 * MIB as usize];
+        fs::write(&disk.paths()[0], &contents).unwrap();
+        let mut images = disk.open();
+        images.metadata.file.set_len(metadata::size_for(8 * MIB)).unwrap();
+        assert_eq!(images.examine(&disk.order).unwrap(), DiskFault::Unspecified);
+        let opened = images.stamp().unwrap_or_default().opened(&disk.order);
+        images.write_stamp(opened).unwrap();
+        assert_eq!(opened.record, DiskStamp { number: 1, doubted: 1, seed: 0 });
+        let stamped = fs::read(&disk.paths()[0]).unwrap();
+        assert!(stamped.starts_with(&contents) && stamped.len() < contents.len() + 512);
+    }
+
+    #[test]
     fn the_stamp_moves_with_the_end_and_leaves_zeros() {
         let disk = Disk::new();
         let mut images = disk.open();

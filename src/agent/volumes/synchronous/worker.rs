@@ -2,6 +2,7 @@
 
 mod comparison;
 mod evidence;
+mod faults;
 mod maintenance;
 mod space;
 mod status;
@@ -18,6 +19,7 @@ use quorate_wire::agent::DiskSeed;
 
 use self::comparison::Comparisons;
 use self::evidence::Knowledge;
+use self::faults::Faults;
 use self::space::Space;
 use super::config::{Attachment, Endpoints};
 use super::files::Files;
@@ -112,6 +114,7 @@ pub(super) struct Worker<'a> {
     /// Whether this agent has made the device give up its disk, which is no failure.
     has_aborted: bool,
     knowledge: Knowledge,
+    faults: Faults,
     space: Space,
     comparisons: Comparisons<'a>,
     /// The most that the standby has lacked since it began to catch up.
@@ -140,6 +143,7 @@ impl<'a> Worker<'a> {
             failed_at: None,
             has_aborted: false,
             knowledge: Knowledge::default(),
+            faults: Faults::default(),
             space: Space::default(),
             comparisons: Comparisons::default(),
             lacked_bytes: 0,
@@ -200,6 +204,7 @@ impl<'a> Worker<'a> {
         let awaits_files = look.found == Found::Nothing;
         is_watched
             && self.knowledge.is_settled(look)
+            && self.faults.are_absent()
             && !self.comparisons.is_active()
             && !is_growing
             && !awaits_files
@@ -251,7 +256,7 @@ impl<'a> Worker<'a> {
         memory.evidence = evidence;
         let step = memory.next(order, look.found);
         let relies_on_files = matches!(step, Some(Step::Connect | Step::Promote(_)));
-        step.filter(|_| !(relies_on_files && self.knowledge.is_blind()))
+        step.filter(|_| !(relies_on_files && self.is_blind()))
     }
 
     fn may_take(&self, step: Step) -> bool {
@@ -262,7 +267,7 @@ impl<'a> Worker<'a> {
         });
         let is_repeated = self.attempt.as_ref().filter(|last| last.step == step);
         // Each attempt stamps the files, which is an entry in the log.
-        let is_hopeless = step == Step::Attach && self.knowledge.fault() == DiskFault::Unusable;
+        let is_hopeless = step == Step::Attach && self.faults.current() == DiskFault::Unusable;
         let pause = if is_hopeless { LONG_PAUSE } else { REPEAT_PAUSE };
         let is_too_soon = is_repeated.is_some_and(|last| self.now().since(last.last_at) < pause);
         let has_recovered = |failed_at: Mono| {

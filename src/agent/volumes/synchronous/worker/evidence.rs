@@ -1,4 +1,4 @@
-//! Keeps an eye on the files below DRBD, stamps them, and holds on to what is wrong with the disk.
+//! Keeps an eye on the files below DRBD, and stamps them.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -8,11 +8,11 @@ use futures::future::BoxFuture;
 use quorate_base::Mono;
 use quorate_base::sync::lock;
 use quorate_model::disk::{
-    Data, Device, DiskFault, DiskOrder, DiskRole, DiskStamp, Evidence, Found, Link, Seal, Stamp, Step,
-    SyncState,
+    Data, Device, DiskFault, DiskOrder, DiskRole, DiskStamp, Evidence, Link, Seal, Stamp,
 };
 
-use super::{Attempt, LONG_PAUSE, Look, PATIENCE, Worker};
+use super::faults::Faults;
+use super::{LONG_PAUSE, Look, Worker};
 use crate::volumes::synchronous::files::{Files, blocking};
 use crate::volumes::synchronous::images::Images;
 use crate::volumes::synchronous::metadata::Header;
@@ -22,15 +22,6 @@ use crate::volumes::synchronous::tools::Failure;
 /// The least time between two stamps, each of which is an entry in the log. An image that is younger is found by the
 /// comparison that follows its boot.
 const STAMP_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a primary with a fault leaves it to a good standby to take over, before it tries again itself.
-const HANDOVER_PAUSE: Duration = Duration::from_secs(20);
-/// The same without such a standby.
-const RETRY_PAUSE: Duration = Duration::from_secs(3);
-
-/// How long tasks keep a file system that an error has made read-only. They can do it no harm, and can fail their requests
-/// and log the cause before they are killed.
-const READ_ONLY_GRACE: Duration = Duration::from_secs(8);
-
 /// The open files of an attached disk. Work that is still waiting for them when it is detached finds `None`.
 #[derive(Debug, Clone)]
 pub(super) struct SharedImages(Arc<Mutex<Option<Images>>>);
@@ -83,15 +74,6 @@ fn seal(images: &mut Images) -> io::Result<()> {
     images.stamp().map_or(Ok(()), |stamp| images.write_stamp(Stamp { seal: Seal::Intact, ..stamp }))
 }
 
-/// A fault, from when it is found until the disk works again.
-#[derive(Debug)]
-struct Trouble {
-    fault: DiskFault,
-    detail: String,
-    /// `None` while the disk is tried again.
-    since: Option<Mono>,
-}
-
 /// What the worker knows about the files.
 #[derive(Default)]
 pub(super) struct Knowledge {
@@ -102,14 +84,12 @@ pub(super) struct Knowledge {
     /// When the last stamp was written, and the device's count of writes then.
     stamped: Option<(Mono, u64)>,
     /// Whether the next stamp calls for a comparison.
-    must_doubt: bool,
+    pub(super) must_doubt: bool,
     /// Whether another program has written a file. The inspection that follows may find out more.
     was_written: bool,
     stamp: Option<DiskStamp>,
     attached_as: u64,
-    read_only_since: Option<Mono>,
     header: Header,
-    trouble: Option<Trouble>,
 }
 
 impl Knowledge {
@@ -121,11 +101,6 @@ impl Knowledge {
         self.held.as_ref().map(|(images, _)| images.clone())
     }
 
-    /// Whether the files of a disk that an earlier agent has attached are still to be examined.
-    pub(super) const fn is_blind(&self) -> bool {
-        self.held.is_none() && self.trouble.is_none()
-    }
-
     pub(super) const fn stamp(&self) -> Option<DiskStamp> {
         self.stamp
     }
@@ -134,31 +109,15 @@ impl Knowledge {
         self.header.parent
     }
 
-    /// The fault, unless the disk is being tried again.
-    pub(super) fn fault(&self) -> DiskFault {
-        self.trouble.as_ref().filter(|one| one.since.is_some()).map(|one| one.fault).unwrap_or_default()
-    }
-
-    /// The fault also then, and what else is known about it.
-    pub(super) fn last_fault(&self) -> Option<(DiskFault, &str)> {
-        self.trouble.as_ref().map(|one| (one.fault, one.detail.as_str()))
-    }
-
-    /// Whether no stamp and no new attempt is waiting for its time.
+    /// Whether no stamp is waiting for its time.
     pub(super) fn is_settled(&self, look: Look) -> bool {
-        let is_written = self.stamped.zip(look.status).is_some_and(|((_, kib), now)| kib != now.written_kib);
-        self.trouble.is_none() && self.read_only_since.is_none() && !is_written
+        self.stamped.zip(look.status).is_none_or(|((_, kib), now)| kib == now.written_kib)
     }
 
     /// For a disk that the kernel no longer has.
     pub(super) fn let_go(&mut self) {
         (self.held, self.inspection, self.inspected, self.stamped) = (None, None, None, None);
-        (self.was_written, self.read_only_since) = (false, None);
-    }
-
-    /// For files that have just been made.
-    pub(super) fn begin_anew(&mut self, order: &DiskOrder) {
-        *self = Self { stamp: order.keeps_evidence.then(|| Stamp::first(order).record), ..Self::default() };
+        self.was_written = false;
     }
 
     fn learn(&mut self, findings: &Findings) {
@@ -203,7 +162,7 @@ impl Worker<'_> {
     pub(super) fn evidence(&self, order: &DiskOrder) -> Evidence {
         let known = &self.knowledge;
         Evidence {
-            fault: known.fault(),
+            fault: self.faults.current(),
             seed: known.stamp.map_or(0, |stamp| stamp.seed),
             attached_as: known.attached_as,
             generation: known.header.generation,
@@ -211,101 +170,19 @@ impl Worker<'_> {
         }
     }
 
-    pub(super) fn find_fault(&mut self, fault: DiskFault, detail: String) {
-        let known = self.knowledge.fault();
-        // A write by another program goes with most other faults, and says the least.
-        let says_more =
-            fault.is_damage() && (!known.is_damage() || known == DiskFault::Altered) && fault != known;
-        if known != DiskFault::Unspecified && !says_more {
-            return;
-        }
-        if self.knowledge.last_fault().is_none_or(|(last, _)| last != fault) {
-            let directory = self.files.directory().display();
-            tracing::error!(disk = self.id, %directory, detail, "a synchronous disk {}", fault.phrase());
-        }
-        self.knowledge.trouble = Some(Trouble { fault, detail, since: Some(self.now()) });
+    /// Whether the files of a disk that an earlier agent has attached are still to be examined.
+    pub(super) fn is_blind(&self) -> bool {
+        self.knowledge.held.is_none() && self.faults.last().is_none()
     }
 
-    /// Finds faults, lets those pass that are over, and begins an inspection if one is due.
-    pub(super) fn weigh_evidence(&mut self, order: &DiskOrder, look: Look) {
-        self.let_fault_pass(order, look);
-        let is_expected = order.stamp > 0 && !order.is_new && order.role() != DiskRole::Parked;
-        // A standby's files are missing for a moment while it is built.
-        if look.found == Found::Nothing && is_expected && order.seed.is_none() {
-            match self.parent.check() {
-                Ok(()) => self.find_fault(DiskFault::Removed, String::new()),
-                // They return with their file system.
-                Err(absent) => self.find_fault(DiskFault::Unusable, absent),
-            }
-        }
-        if let Some(error) = self.unusable(order) {
-            self.attempt = None;
-            self.find_fault(DiskFault::Unusable, error);
-        }
-        // A disk that has failed has its own steps, and the kernel closes its files then.
-        let working = look.device().zip(look.status).filter(|(device, _)| device.data != Data::Failed);
-        let Some((device, status)) = working else { return };
-        // Only a receiver loses writes this way. Once tasks have built on what is left, no other disk is better.
-        if status.has_lost_writes && (!device.is_primary || order.is_on_trial) {
-            self.find_fault(DiskFault::LostWrites, String::new());
-        }
-        let has_error = || self.attachment.as_ref().is_some_and(|disk| disk.has_turned_read_only());
-        let is_read_only = device.is_mounted && !self.is_changing_mount() && has_error();
-        let now = self.now();
-        self.knowledge.read_only_since = is_read_only.then(|| self.knowledge.read_only_since.unwrap_or(now));
-        if self.knowledge.read_only_since.is_some_and(|since| now.since(since) >= READ_ONLY_GRACE) {
-            self.find_fault(DiskFault::FileSystem, String::new());
-        }
-        if self.knowledge.inspection.is_none() {
-            self.inspect_if_due(order, device, status.written_kib);
-        }
+    /// For files that have just been made.
+    pub(super) fn begin_anew(&mut self, order: &DiskOrder) {
+        let stamp = order.keeps_evidence.then(|| Stamp::first(order).record);
+        self.knowledge = Knowledge { stamp, ..Knowledge::default() };
+        self.faults = Faults::default();
     }
 
-    /// The error that keeps the disk from being attached or mounted.
-    fn unusable(&self, order: &DiskOrder) -> Option<String> {
-        let Attempt { step, first_at, last_at, error } =
-            self.attempt.as_ref().filter(|_| self.chore.is_none())?;
-        let is_lasting = match step {
-            // It has already been tried twice, around a repair.
-            Step::Mount => order.role() == DiskRole::Primary,
-            Step::Attach | Step::Promote(_) => last_at.since(*first_at) >= PATIENCE,
-            _ => false,
-        };
-        error.clone().filter(|_| is_lasting && self.failed_at.is_none())
-    }
-
-    fn let_fault_pass(&mut self, order: &DiskOrder, look: Look) {
-        let stands_down = self.memory.is_some_and(|memory| memory.stands_down(order, look.found));
-        let is_mounted = look.is_mounted() && !self.is_changing_mount();
-        let now = self.now();
-        let Some(trouble) = &mut self.knowledge.trouble else { return };
-        let is_primary = order.role() == DiskRole::Primary;
-        let has_good_standby = order.state() == SyncState::InSync || order.is_on_trial;
-        let pause = match trouble.fault {
-            _ if is_primary && has_good_standby && order.keeps_evidence => HANDOVER_PAUSE,
-            DiskFault::FileSystem | DiskFault::Altered => RETRY_PAUSE,
-            _ => LONG_PAUSE,
-        };
-        let has_paused = trouble.since.is_some_and(|since| now.since(since) >= pause);
-        let is_connected = look.device().is_some_and(|device| matches!(device.link, Link::Connected(_)));
-        let is_over = if is_primary {
-            let is_mere_suspicion = trouble.fault == DiskFault::Altered && has_paused && !stands_down;
-            is_mounted && (trouble.since.is_none() || is_mere_suspicion)
-        } else {
-            !trouble.fault.is_damage() && is_connected
-        };
-        if is_over {
-            self.knowledge.must_doubt |= trouble.fault == DiskFault::Altered;
-            self.knowledge.trouble = None;
-        } else if is_primary && has_paused && (look.device().is_none() || !stands_down) && !is_mounted {
-            // Lasting damage is found again when the files are opened.
-            trouble.since = None;
-        } else if !is_primary && trouble.since.is_none() {
-            trouble.since = Some(now);
-        }
-    }
-
-    fn inspect_if_due(&mut self, order: &DiskOrder, device: Device, written_kib: u64) {
+    pub(super) fn inspect_if_due(&mut self, order: &DiskOrder, device: Device, written_kib: u64) {
         let now = self.now();
         let post = self.knowledge.post();
         let known = &mut self.knowledge;
@@ -313,7 +190,8 @@ impl Worker<'_> {
         let is_written =
             known.stamped.is_none_or(|(at, kib)| kib != written_kib && now.since(at) >= STAMP_INTERVAL);
         let must_stamp = order.keeps_evidence && known.held.is_some() && (is_written || known.must_doubt);
-        let is_overtaken = known.trouble.is_none() && known.stamp.is_some_and(|own| own.number < order.stamp);
+        let is_overtaken =
+            self.faults.last().is_none() && known.stamp.is_some_and(|own| own.number < order.stamp);
         let is_old = |(at, data, link): (Mono, Data, Link)| {
             now.since(at) >= LONG_PAUSE || (data, link) != (device.data, device.link)
         };
@@ -402,7 +280,7 @@ impl Worker<'_> {
         device: Device,
         order: Option<&DiskOrder>,
     ) -> Result<(), Failure> {
-        let (images, fault, files) = (self.knowledge.images(), self.knowledge.fault(), self.files.clone());
+        let (images, fault, files) = (self.knowledge.images(), self.faults.current(), self.files.clone());
         let is_clean = device.data != Data::Failed
             && fault == DiskFault::Unspecified
             && !self.knowledge.must_doubt

@@ -117,7 +117,7 @@ impl Worker<'_> {
         let allocated_bytes = self.files.allocated_bytes();
         let Some(images) = self.knowledge.images() else {
             // The kernel still has a file that was removed, but this agent has never opened it. So all of it is read.
-            if self.knowledge.last_fault().is_some() {
+            if self.faults.last().is_some() {
                 let bounds_mib = vec![0, size_bytes / extents::MIB];
                 self.use_survey(DiskSeed { size_bytes, bounds_mib, ..DiskSeed::default() });
             }

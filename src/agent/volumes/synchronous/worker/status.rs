@@ -78,7 +78,7 @@ impl Worker<'_> {
 
     /// What to do about the fault. A damaged standby needs nobody, and an error would have it replaced.
     fn fault_text(&self, order: &DiskOrder) -> Option<String> {
-        let (fault, detail) = self.knowledge.last_fault()?;
+        let (fault, detail) = self.faults.last()?;
         let directory = self.files.directory().display();
         match (order.role(), fault) {
             (_, DiskFault::Unusable) => Some(detail.to_owned()),
@@ -128,7 +128,7 @@ impl Worker<'_> {
         let is_standby = order.role() == DiskRole::Standby;
         // The cluster takes a primary with a fault for one that cannot serve.
         let serves_anyway = is_mounted && !memory.is_some_and(|memory| memory.stands_down(order, look.found));
-        let fault = self.knowledge.last_fault().filter(|_| is_standby || !serves_anyway);
+        let fault = self.faults.last().filter(|_| is_standby || !serves_anyway);
         let is_preparing = device.is_none() || matches!(self.chore, Some((Chore::Prepare, _)));
         DiskStatus {
             id: self.id.clone(),

@@ -79,13 +79,13 @@ impl Worker<'_> {
         match step {
             Step::Create => {
                 self.parent.check()?;
-                self.files.create(order, self.knowledge.fault()).await?;
-                self.knowledge.begin_anew(order);
+                self.files.create(order, self.faults.current()).await?;
+                self.begin_anew(order);
             }
             Step::Revert => {
                 tracing::warn!(disk = self.id, "a disk goes back to its state from before the catch-up");
                 self.files.revert(order).await?;
-                self.knowledge.begin_anew(order);
+                self.begin_anew(order);
             }
             _ => self.attach(order).await?,
         }

@@ -70,7 +70,9 @@ class Client:
                 with self.database.connect(machine.address) as ask:
                     result.set_result(ask(statement))
             except Failure as failure:
-                result.set_exception(failure)
+                # Closing the connection can fail too, after the answer.
+                if not result.done():
+                    result.set_exception(failure)
 
         def through_any() -> list[str]:
             errors = []

@@ -160,11 +160,12 @@ fn renew(pair: &mut DiskPair) {
     pair.seed = None;
 }
 
-/// Whether a primary may have the standby overwritten. One that is outdated may not if that holds the only later writes,
-/// however damaged.
+/// Whether a primary may have the standby overwritten. One that is outdated may not while the damaged standby can still hold
+/// the only later writes.
 pub(super) fn may_seed(pair: &DiskPair, status: &DiskStatus) -> bool {
-    let is_damaged = pair.standby.as_ref().is_some_and(|standby| standby.fault().is_damage());
-    !(is_damaged && status.claim() == DiskClaim::Outdated)
+    let fault = pair.standby.as_ref().map(PairedDisk::fault);
+    let has_latest_data = matches!(fault, Some(DiskFault::Altered | DiskFault::LostWrites));
+    !(has_latest_data && status.claim() == DiskClaim::Outdated)
 }
 
 /// Records the seed that has come with the pair's new secret.

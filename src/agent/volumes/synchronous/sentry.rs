@@ -68,7 +68,7 @@ pub(super) struct Sentry {
     inotify: OnceLock<Option<Arc<OwnedFd>>>,
 }
 
-/// What the sentry has last told the workers about.
+/// What the sentry last woke the workers for.
 #[derive(Default)]
 struct Seen {
     devices: BTreeMap<u32, Option<kernel::Status>>,

@@ -42,7 +42,7 @@ pub enum Mutant {
     ConnectsDuringTrial,
     /// A standby is in sync after an unclean stop without a comparison.
     SkipsComparison,
-    /// A primary is not told that its standby has taken writes alone.
+    /// A primary does not learn that its standby has taken writes alone.
     IgnoresParent,
     /// Tasks use a disk that is on trial.
     ServesDuringTrial,
